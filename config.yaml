@@ -139,7 +139,8 @@ options:
     description: |
       A Juju user secret, granted to this application, whose field rclone-conf holds an rclone
       configuration file. The optional field environment holds variables such as AWS_ROLE_ARN, one
-      NAME=value per line. Quotes, comments and export are accepted.
+      NAME=value per line. Quotes, comments and export are accepted. The optional field ca-cert
+      holds the PEM certificate of a store's private CA, which is trusted beside the system's CAs.
   backup-interval:
     type: string
     default: 1h

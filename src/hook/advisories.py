@@ -11,7 +11,7 @@ import time
 from typing import TYPE_CHECKING
 
 import errors
-from backup import keeper_files, keeper_status
+from backup import keeper_status
 from cluster.analysis import memory
 from cluster.maintenance import messages as maintenance_messages
 from cluster.model import generation
@@ -62,26 +62,12 @@ def check_unit(node: Node, related: Collection[str]) -> Iterator[Advisory]:
         node.application, related, node.peers.planned(), began_empty
     )
     yield from option_advice.list_advisories(node.settings, node.options, deployment)
-    if node.options.get("rclone-config"):
-        yield _check_rclone_config()
     if procfs.is_in_memory(node.root.path):
         yield Advisory(
             Topic.DATA_IN_MEMORY,
             "data is in memory, so a reboot erases it",
             "Add a unit whose data is on a disk, then remove this unit",
         )
-
-
-def _check_rclone_config() -> Advisory:
-    """Return the advisory on a probable slip in a remote that the keeper uses."""
-    remotes = (keeper_files.REMOTE.read(), keeper_files.COPY.read())
-    slips = (remote.slip for remote in remotes if remote)
-    return Advisory(
-        Topic.SLIP,
-        next(filter(None, slips), ""),
-        "A correction may send backups elsewhere. To keep the remote as it is, delete the unknown "
-        "option, or put backticks around the value",
-    )
 
 
 def check_healthy_unit(node: Node) -> Iterator[Advisory]:

@@ -10,17 +10,20 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
 
-def read(model: ops.Model, options: Mapping[str, object]) -> tuple[str | None, str]:
-    """Return the rclone configuration and the environment variables from the operator's secret.
+def read(model: ops.Model, options: Mapping[str, object]) -> tuple[str | None, str, str]:
+    """Return the fields `rclone-conf`, `environment` and `ca-cert` of the operator's secret.
 
-    The environment has one `NAME=value` per line. Return (None, "") if the option `rclone-config`
-    is not set, and ("", "") if the secret cannot be read.
+    The first is None if the option `rclone-config` is unset, and "" if the secret is unreadable.
     """
     uri = options.get("rclone-config")
     if not uri:
-        return None, ""
+        return None, "", ""
     try:
         content = model.get_secret(id=str(uri)).get_content(refresh=True)
     except (ops.SecretNotFoundError, ops.ModelError):
-        return "", ""
-    return content.get("rclone-conf", ""), content.get("environment", "")
+        return "", "", ""
+    return (
+        content.get("rclone-conf", ""),
+        content.get("environment", ""),
+        content.get("ca-cert", ""),
+    )

@@ -8,12 +8,12 @@ values would restart etcd at a refresh.
 from __future__ import annotations
 
 import re
-import shlex
 import textwrap
 from typing import NamedTuple, cast
 
 import yaml
 
+from values import shell_words
 from values.invalid import InvalidValueError, quote
 
 EXAMPLE = 'Give flags such as "--max-wals=10", or YAML such as "max-wals: 10"'
@@ -26,7 +26,6 @@ _SYSTEMD = re.compile(
     r"^[ \t]*(?:\[(?:Unit|Service|Install)\]|Environment *=|ExecStart *=)", re.MULTILINE
 )
 _OTHER_DIRECTIVE = re.compile(r"^[ \t]*([A-Z][A-Za-z]+) *=.*$", re.MULTILINE)
-_WORD = re.compile(r"""#[^\n]*|(?:[^\s'"\\]|\\.|'[^']*'|"(?:\\.|[^"\\])*")+|\S|\n""")
 _FILLER = re.compile(r"\n|-|export|(?:/[^=]*/)?etcd")
 """Words that may come before a setting, such as the dash of a list item and the program."""
 _FLAG = re.compile(r"--?[A-Za-z]")
@@ -107,9 +106,8 @@ def _split_flags(text: str) -> Entries:
 
 def _split_words(text: str) -> list[str]:
     """Return the words as a shell reads them, without comments. A line break is a word too."""
-    words = (word for word in _WORD.findall(text) if not word.startswith("#"))
     try:
-        return [word if word == "\n" else shlex.split(word)[0] for word in words]
+        return [shell_words.unquote(word[0]) for word in shell_words.scan(text)]
     except ValueError as error:
         raise InvalidValueError(f"A quotation mark is not closed. {EXAMPLE}") from error
 

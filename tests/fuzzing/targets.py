@@ -411,7 +411,7 @@ def _rclone_errors() -> list[bytes]:
 
 
 def _read_rclone_errors(raw: bytes, _: pathlib.Path) -> None:
-    error = error_map.to_error("s3:b", 1, _text(raw), "key = secret-value\n")
+    error = error_map.to_error("s3:b", 1, _text(raw), ["secret-value"])
     assert str(error).isprintable()
 
 

@@ -26,7 +26,7 @@ _AZURE_LOGIN_VARIABLES = (
 
 def translate(options: Mapping[str, str], variables: Mapping[str, str]) -> dict[str, str]:
     """Return the options to set so that rclone 1.60 treats `env_auth` as later versions do."""
-    if options.get("type") == "azureblob" and _has_env_auth(options):
+    if options.get("type") == "azureblob" and has_env_auth(options):
         # Never use the machine's identity in place of another that the operator has named.
         if any(map(options.get, _AZURE_LOGINS)) or any(map(variables.get, _AZURE_LOGIN_VARIABLES)):
             return {}
@@ -53,14 +53,15 @@ def needs_separate_sts(options: Mapping[str, str], variables: Mapping[str, str])
     return ".amazonaws.com" in endpoint and not _AWS_ENDPOINT.fullmatch(endpoint)
 
 
-def _has_env_auth(options: Mapping[str, str]) -> bool:
+def has_env_auth(options: Mapping[str, str]) -> bool:
+    """Return whether a remote takes its credentials from the environment or the machine."""
     return options.get("env_auth", "").lower() in ("true", "t", "1")
 
 
 def _uses_web_identity(options: Mapping[str, str], variables: Mapping[str, str]) -> bool:
     has_key = options.get("access_key_id") or variables.get("AWS_ACCESS_KEY_ID")
     has_token = "AWS_WEB_IDENTITY_TOKEN_FILE" in variables
-    return options.get("type") == "s3" and _has_env_auth(options) and has_token and not has_key
+    return options.get("type") == "s3" and has_env_auth(options) and has_token and not has_key
 
 
 def _without_scheme(url: str) -> str:

@@ -1,15 +1,20 @@
 """Default options that the charm adds to each remote in an rclone configuration.
 
-The defaults are inserted into the configuration text each time rclone starts, except where the
+The defaults are added to the configuration each time rclone starts, except where the
 operator has set the option. Environment variables would be simpler, but they would override the
 operator's configuration.
 """
 
 from __future__ import annotations
 
-import re
+from typing import TYPE_CHECKING
 
 from backup.remote import cloud_roles
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from backup.remote.config_text import Sections
 
 _DEFAULTS = {
     # After an upload, rclone sends `HEAD ?versionId=`. Cloudflare R2 responds with 501, and a
@@ -23,31 +28,21 @@ _DEFAULTS = {
     "sftp": {"shell_type": "none", "disable_hashcheck": "true"},
 }
 _GOOGLE = ("google cloud storage", "googlecloudstorage", "gcs")
-_SECTION_HEADER = re.compile(r"^([ \t]*\[[^\n]*\n)", re.MULTILINE)
 
 
-def with_defaults(config: str, variables: tuple[tuple[str, str], ...] = ()) -> str:
+def with_defaults(sections: Sections, variables: tuple[tuple[str, str], ...] = ()) -> Sections:
     """Return an rclone configuration with the charm's defaults and `cloud_roles` applied.
 
-    `variables` is `Settings.environment`.
+    `variables` is `RemoteSettings.environment`.
     """
-    preamble, *parts = _SECTION_HEADER.split(config)
-    result = [preamble]
-    for header, body in zip(parts[::2], parts[1::2], strict=True):
-        lines = body.split("\n")
-        pairs = (line.partition("=") for line in lines)
-        options = {key.strip(): value.strip() for key, _, value in pairs}
-        changes = _find_defaults(options) | cloud_roles.translate(options, dict(variables))
-        added = (f"{key} = {value}\n" for key, value in changes.items() if value)
-        kept = (line for line in lines if line.partition("=")[0].strip() not in changes)
-        result += [header, *added, "\n".join(kept)]
-    return "".join(result)
+    return {name: _complete(options, dict(variables)) for name, options in sections.items()}
 
 
-def _find_defaults(options: dict[str, str]) -> dict[str, str]:
-    """Return the defaults for the options that a remote does not set."""
+def _complete(options: Mapping[str, str], variables: Mapping[str, str]) -> dict[str, str]:
     defaults = _DEFAULTS.get(options.get("type", ""), {})
     if options.get("type") in _GOOGLE and not any(map(options.get, ("object_acl", "bucket_acl"))):
         # rclone would set an ACL on each object, which a bucket with uniform access rejects.
         defaults = {"bucket_policy_only": "true"}
-    return {key: value for key, value in defaults.items() if key not in options}
+    changes = cloud_roles.translate(options, variables)
+    merged = {**defaults, **options, **changes}
+    return {name: value for name, value in merged.items() if changes.get(name) != ""}

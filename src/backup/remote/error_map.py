@@ -9,11 +9,12 @@ import re
 from typing import TYPE_CHECKING, Any, cast
 
 import errors
+from backup.remote import credentials
 from machine import untrusted
 from machine.untrusted import InputError
 
 if TYPE_CHECKING:
-    from collections.abc import Generator
+    from collections.abc import Generator, Sequence
 
 log = logging.getLogger(__name__)
 
@@ -159,23 +160,25 @@ _PHRASES = {
 
 
 def to_error(
-    location: str, code: int, stderr: str, config: str, *, listed: bool = False
+    location: str, code: int, stderr: str, secrets: Sequence[str], *, listed: bool = False
 ) -> RemoteError:
     """Return the error for a failed run of rclone.
 
-    `location` must contain no secret. The secrets in rclone's `config` are redacted from the
-    message. `listed` means that rclone printed entries before it failed, so the folder exists.
+    `location` must contain no secret. `secrets` are removed from the message. `listed`
+    means that rclone printed entries before it failed, so the folder exists.
     """
     for sign, why in _NO_CREDENTIALS.items():
         if sign in stderr:
             return RemoteError(Kind.CREDENTIALS, f"{location} has no credentials: {why}")
-    kind, reason = classify(code, stderr, location)
+    kind, reason = classify(code, stderr, location, secrets)
     absent = kind is Kind.NOT_FOUND and code == _FOLDER_NOT_FOUND and not listed
-    message = f"{location} {_PHRASES[kind]}{_redact(reason, config)}"
+    message = f"{location} {_PHRASES[kind]}{reason}"
     return RemoteError(kind, message, folder_absent=absent)
 
 
-def classify(code: int, stderr: str, location: str = "") -> tuple[Kind, str]:
+def classify(
+    code: int, stderr: str, location: str = "", secrets: Sequence[str] = ()
+) -> tuple[Kind, str]:
     """Return the kind of an rclone failure, and the part of its log that gives the reason.
 
     Args:
@@ -183,6 +186,7 @@ def classify(code: int, stderr: str, location: str = "") -> tuple[Kind, str]:
         stderr: rclone's standard error, as JSON lines or plain text.
         location: the remote's path. It is ignored in the log, because a folder may have a name
             such as `worm` or `read-only`.
+        secrets: texts to remove from the reason.
     """
     messages: list[str] = []
     for line in stderr.splitlines():
@@ -195,19 +199,20 @@ def classify(code: int, stderr: str, location: str = "") -> tuple[Kind, str]:
     messages = [entry for entry in messages if not _ARCHIVED.search(entry)]
     text = "\n".join(messages).replace(location, "")
     causes = [entry for entry in messages if not _REQUEST_IDS.match(entry)] or messages
-    reason = _reason(causes[-1] if causes else f"rclone exited with code {code}")
+    reason = _reason(causes[-1] if causes else f"rclone exited with code {code}", secrets)
     for kind, pattern in _CAUSES:
         if re.search(pattern, text, re.IGNORECASE):
             return kind, reason
     if archived:
-        return Kind.ARCHIVED, _reason(archived[-1])
+        return Kind.ARCHIVED, _reason(archived[-1], secrets)
     if code in (3, 4):
         return Kind.NOT_FOUND, reason
     return (Kind.LOST if code == 5 else Kind.OTHER), reason
 
 
-def _reason(message: str) -> str:
+def _reason(message: str, secrets: Sequence[str]) -> str:
     """Shorten an rclone error. Keep its end, because the cause is last in a chain of errors."""
+    message = credentials.remove(message, secrets)  # first, or a secret could be cut in two
     message = re.sub(r"\s+", " ", message).strip()
     message = re.sub(r"^\d{4}/\d\d/\d\d \d\d:\d\d:\d\d (\w+ +: )?", "", message)
     message = re.sub(r"^Failed to \S+( with \d+ errors)?: (last error was: )?", "", message)
@@ -234,14 +239,3 @@ def parse_log_line(line: str) -> tuple[int | None, str]:
     if raw.get("level") in ("info", "debug"):
         return None, ""
     return None, str(raw.get("msg", "")).strip()
-
-
-def _redact(text: str, config: str) -> str:
-    """Return `text` without the values of options whose names suggest a secret."""
-    for line in config.splitlines():
-        key, _, value = line.partition("=")
-        if re.search(r"key|pass|secret|token|credential|account", key, re.IGNORECASE):
-            value = value.strip()
-            if len(value) >= 6:
-                text = text.replace(value, "***")
-    return text

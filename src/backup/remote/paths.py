@@ -1,4 +1,4 @@
-"""Normalise the value of `backup-remote`, and explain what to write instead of a URL."""
+"""Read and normalise rclone paths, and explain what to write instead of a URL."""
 
 from __future__ import annotations
 
@@ -18,7 +18,22 @@ _SCHEME_TYPES = {
     "swift": "swift",
 }
 """URL schemes that are followed by a bucket, and the type of remote that each stands for."""
+_WRAPPERS = ("alias", "cache", "chunker", "compress", "crypt", "hasher")
 _URL = re.compile(r"([A-Za-z][A-Za-z0-9+.-]*)://(.*)")
+
+
+def remote_name(path: str) -> str:
+    """Return the section that a path uses, or "" for a local folder or an inline backend."""
+    return "" if path.startswith("/") else re.split("[,:]", path, maxsplit=1)[0]
+
+
+def find_wrapped(options: Mapping[str, str]) -> list[str]:
+    """Return the paths in which a remote such as `crypt` or `union` stores its objects."""
+    if options.get("type") in _WRAPPERS:
+        return [options["remote"]] if options.get("remote") else []
+    # An upstream may be in quotes, and may have a prefix `name=` and a suffix `:mode`.
+    upstreams = re.findall(r'"([^"]*)"|(\S+)', options.get("upstreams", ""))
+    return [re.sub(r"^[^/:=]*=|:(ro|nc|writeback)$", "", "".join(each)) for each in upstreams]
 
 
 def normalise(path: str, remote_type: str) -> str:

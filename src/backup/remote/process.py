@@ -13,7 +13,7 @@ import selectors
 import time
 from typing import TYPE_CHECKING, Any
 
-from backup.remote import cloud_roles, defaults, error_map
+from backup.remote import cloud_roles, config_text, defaults, error_map
 from backup.remote.error_map import RemoteError
 from backup.remote.settings import RemoteSettings
 from machine import processes
@@ -30,6 +30,10 @@ _IDLE_TIMEOUT = "60s"
 MAX_OUTPUT = 1 << 20  # bytes
 _MAX_STDERR = 64 * 1024  # bytes to keep from the end of rclone's standard error
 _GOOGLE_S3_SINCE = (1, 63)  # the first rclone whose signatures Google's S3 API accepts
+_TRUST_ADVICE = (
+    "Put the store's CA in the field ca-cert of rclone-config, or in tls-ca-chain of the "
+    "s3 relation"
+)
 # The default upload buffers of these backends would use too much memory.
 _SMALL_BUFFERS = {
     "RCLONE_S3_CHUNK_SIZE": "5Mi",
@@ -214,7 +218,8 @@ class Process:
         if arguments != ["version"]:
             self._check_token_destination()
         with contextlib.ExitStack() as stack:
-            text = defaults.with_defaults(settings.config, settings.environment)
+            sections = defaults.with_defaults(settings.sections, settings.environment)
+            text = config_text.write(sections)
             config = stack.enter_context(memory_file("rclone", text.encode()))
             descriptors = [config, *more]
             command = [str(self._binary or find_binary()), "--config", fd_path(config)]
@@ -231,11 +236,18 @@ class Process:
                 ca = stack.enter_context(memory_file("ca", settings.ca.encode() + b"\n"))
                 descriptors.append(ca)
                 command += ["--ca-cert", fd_path(ca)]
+            environment = _environment(settings)
+            if settings.extra_ca:
+                # Go reads this file in addition to /etc/ssl/certs. `--ca-cert` would replace the
+                # system's CAs, which the secret's other remotes may need.
+                ca = stack.enter_context(memory_file("ca", settings.extra_ca.encode()))
+                descriptors.append(ca)
+                environment["SSL_CERT_FILE"] = fd_path(ca)
             for option, path in zip(("cert", "key"), self._client or (), strict=False):
                 held = stack.enter_context(memory_file(option, path.read_bytes()))
                 descriptors.append(held)
                 command += [f"--client-{option}", fd_path(held)]
-            yield command + arguments, tuple(descriptors), _environment(settings)
+            yield command + arguments, tuple(descriptors), environment
 
     def _check_token_destination(self) -> None:
         """Raise RemoteError if rclone would send a web identity token to the wrong service."""
@@ -277,10 +289,10 @@ class Process:
                 "In rclone-config, define a remote of type `google cloud storage` with a service "
                 "account, and point backup-remote at that remote",
             )
-        config = self.settings.config
-        error = error_map.to_error(self.location, code, stderr, config, listed=listed)
-        if slip := self.settings.slip:
-            error.args = (f"{error}. Perhaps that is because {slip}",)
+        secrets = self.settings.secrets
+        error = error_map.to_error(self.location, code, stderr, secrets, listed=listed)
+        if "unknown authority" in stderr and not self.settings.ca:
+            error.args = (f"{error}. {_TRUST_ADVICE}",)
         return error
 
 
@@ -326,14 +338,15 @@ def kill_process(process: subprocess.Popen[bytes]) -> None:
 def _environment(settings: RemoteSettings) -> dict[str, str]:
     """Return rclone's environment: credential variables, proxies and memory limits."""
     environment = {"GOMEMLIMIT": "64MiB", "GOGC": "50", **dict(settings.environment)}
-    # rclone 1.60 rejects every S3 remote if this is set. `RemoteSettings.ca` replaces it.
+    # rclone 1.60 rejects every S3 remote if this is set, as it may be in stored settings.
     environment.pop("AWS_CA_BUNDLE", None)
     environment.update((k, v) for k, v in settings.proxies if k in processes.PROXIES)
     if settings.proxies:
         direct = (environment.get("NO_PROXY"), *cloud_roles.METADATA_HOSTS)
         environment["NO_PROXY"] = ",".join(filter(None, direct))
     environment["RCLONE_S3_USE_MULTIPART_ETAG"] = "false"
-    if not re.search(r"^\s*(chunk_size|upload_concurrency)\s*=", settings.config, re.MULTILINE):
+    names = {name for options in settings.sections.values() for name in options}
+    if names.isdisjoint(("chunk_size", "upload_concurrency")):
         environment.update(_SMALL_BUFFERS)
     return environment
 

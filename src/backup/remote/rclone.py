@@ -87,7 +87,7 @@ class Remote(Process):
         return Remote(structs.replace(self.settings, path=path), self._binary, self._client)
 
     def check(self) -> str:
-        """Test the remote by writing, reading and deleting a small object.
+        """Test the remote by writing, listing, reading and deleting a small object.
 
         Returns:
             The error message if the store refuses deletes, otherwise "". Such a store can still
@@ -129,6 +129,12 @@ class Remote(Process):
                 raise
             self._run(["mkdir", _CREATE_BUCKET, self.location.partition("/")[0]])
             self.put_bytes(name, content)
+        if self.find(name) is None:
+            raise RemoteError(
+                error_map.Kind.OTHER,
+                f"{self.location} accepts uploads, but does not list them. Check that its "
+                "endpoint names only the server, without a bucket",
+            )
         try:
             back = self.get_bytes(name)
         except RemoteError as error:

@@ -44,6 +44,7 @@ def choose(
     bandwidth: int = 0,
     environment: str = "",
     proxies: tuple[tuple[str, str], ...] = (),
+    ca: str = "",
 ) -> Choice:
     """Return the remote that the relation or the options define. Defining both is an error.
 
@@ -55,8 +56,9 @@ def choose(
         bandwidth: KiB per second, or 0 for no limit.
         environment: the secret's `environment` field, as lines of `NAME=value`.
         proxies: the model's proxies, as in `RemoteSettings.proxies`.
+        ca: the secret's `ca-cert` field.
     """
-    chosen = _select(related, path, config, bandwidth, environment)
+    chosen = _select(related, path, config, bandwidth, environment, ca)
     if chosen.settings is None or not proxies:
         return chosen
     settings = structs.replace(chosen.settings, proxies=proxies)
@@ -88,7 +90,7 @@ def choose_copy(first: Choice, second: Choice) -> Choice:
 
 
 def _select(
-    related: Choice, path: str, config: str | None, bandwidth: int, environment: str
+    related: Choice, path: str, config: str | None, bandwidth: int, environment: str, ca: str
 ) -> Choice:
     path = path.strip()
     limit = f"{bandwidth}K" if bandwidth > 0 else ""
@@ -111,7 +113,8 @@ def _select(
         )
     try:
         return Choice(
-            RemoteState.READY, remote_settings.from_config(path, config or "", limit, environment)
+            RemoteState.READY,
+            remote_settings.from_config(path, config or "", limit, environment, ca),
         )
     except RemoteError as error:
         return Choice(RemoteState.INVALID, message=f"{str(error)[:1].upper()}{str(error)[1:]}")

@@ -2,20 +2,24 @@
 
 from __future__ import annotations
 
-import configparser
 import contextlib
 import functools
 import hashlib
 import itertools
 import re
+from typing import TYPE_CHECKING
 
 from msgspec import structs
 
 import records
-from backup.remote import config_text, error_map, paths, variables
+from backup.remote import config_text, credentials, error_map, paths, slips, variables
 from backup.remote.error_map import RemoteError
 from machine import codec, untrusted
 from machine.untrusted import InputError
+from tls import certificate
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
 
 _MAX_CONFIG = 1_000_000  # characters; the most that a Juju secret can hold
 _MAX_LISTED = 5  # sections that a message names
@@ -44,9 +48,10 @@ class RemoteSettings(records.Redacted, frozen=True):
             still reached directly.
         upload_headers: HTTP headers for each upload, as pairs of name and value.
         warnings: a message for each setting that was requested but is not applied.
+        extra_ca: PEM certificates to trust in addition to the system's CAs, or "".
     """
 
-    REDACTED = ("config", "ca", "environment", "proxies", "upload_headers", "warnings")
+    REDACTED = ("config", "ca", "extra_ca", "environment", "proxies", "upload_headers", "warnings")
 
     config: str
     path: str
@@ -56,6 +61,7 @@ class RemoteSettings(records.Redacted, frozen=True):
     proxies: tuple[tuple[str, str], ...] = ()
     upload_headers: tuple[tuple[str, str], ...] = ()
     warnings: tuple[str, ...] = ()
+    extra_ca: str = ""
 
     def __post_init__(self) -> None:
         """Normalise the path, and reject settings that cannot work or would expose a secret.
@@ -65,8 +71,8 @@ class RemoteSettings(records.Redacted, frozen=True):
         """
         # Normalise here rather than in `from_config`, so that it also applies to stored settings:
         # earlier charm revisions stored the path exactly as the operator typed it.
-        if len(self.config) <= _MAX_CONFIG:
-            structs.force_setattr(self, "path", paths.normalise(self.path, self.type))
+        _check_readable(self.config)
+        structs.force_setattr(self, "path", paths.normalise(self.path, self.type))
         if problem := _problem(self):
             raise RemoteError(error_map.Kind.CONFIG, problem)
 
@@ -76,18 +82,29 @@ class RemoteSettings(records.Redacted, frozen=True):
         return hashlib.sha256(self.to_json().encode()).hexdigest()[:16]
 
     @property
-    def _remotes(self) -> dict[str, dict[str, str]]:
-        return _parse_config(self.config) or {}
+    def sections(self) -> config_text.Sections:
+        """The options of each remote in `config`."""
+        return _read_sections(self.config)
+
+    @property
+    def secrets(self) -> list[str]:
+        """The texts that no error, status or report may repeat."""
+        return list(credentials.find(self._named_values))
+
+    @property
+    def _named_values(self) -> list[tuple[str, str]]:
+        options = (each.items() for each in self.sections.values())
+        return list(itertools.chain(self.environment, *options))
 
     @property
     def type(self) -> str:
         """The rclone backend, such as `s3`, or "" for a local folder."""
-        return self._remotes.get(self.path.partition(":")[0], {}).get("type", "")
+        return self.sections.get(self.path.partition(":")[0], {}).get("type", "")
 
     @property
     def remote_names(self) -> list[str]:
         """The name of the remote in `path`, followed by those that it wraps, as `crypt` does."""
-        remotes = self._remotes
+        remotes = self.sections
         name = self.path.partition(":")[0]
         names: list[str] = []
         while name in remotes and name not in names:
@@ -96,17 +113,11 @@ class RemoteSettings(records.Redacted, frozen=True):
         return names
 
     @property
-    def store_options(self) -> dict[str, str]:
+    def store_options(self) -> Mapping[str, str]:
         """The options of the remote that holds the objects, behind any wrapper like `crypt`."""
         names = self.remote_names
-        options = self._remotes[names[-1]] if names else {}
+        options: Mapping[str, str] = self.sections[names[-1]] if names else {}
         return {} if options.get("remote") else options
-
-    @property
-    def slip(self) -> str:
-        """A message about a probable slip in the sections that are in use, or ""."""
-        slips = (config_text.find_slip(self.config, name) for name in self.remote_names)
-        return next(filter(None, slips), "")
 
     @property
     def uses_google_s3(self) -> bool:
@@ -118,12 +129,9 @@ class RemoteSettings(records.Redacted, frozen=True):
     @property
     def local_folders(self) -> tuple[str, ...]:
         """The local folders that rclone may write to, directly or through other remotes."""
-        remotes = self._remotes
-        values = [self.path, *(options.get("remote", "") for options in remotes.values())]
-        # An entry of rclone's `upstreams` option may have a prefix `name=` and a suffix `:mode`.
-        # Remove both to get the path.
-        upstreams = " ".join(options.get("upstreams", "") for options in remotes.values()).split()
-        values += [re.sub(r"^[^/:=]*=|:(ro|nc|writeback)$", "", each) for each in upstreams]
+        remotes = self.sections
+        wrapped = (each for options in remotes.values() for each in paths.find_wrapped(options))
+        values = [self.path, *wrapped]
         found: list[str] = []
         for value in values:
             name, _, path = value.partition(":")
@@ -136,7 +144,7 @@ class RemoteSettings(records.Redacted, frozen=True):
     @property
     def local_files(self) -> tuple[str, ...]:
         """The local files that rclone must read, such as a token file."""
-        named = itertools.chain(self.environment, *(o.items() for o in self._remotes.values()))
+        named = self._named_values
         return tuple(v for name, v in named if v.startswith("/") and _FILE_OPTION.search(name))
 
     def to_json(self) -> str:
@@ -158,6 +166,7 @@ class RemoteSettings(records.Redacted, frozen=True):
             ) from error
 
 
+_read_sections = functools.lru_cache(8)(config_text.read)
 _SETTINGS = codec.Codec(
     RemoteSettings, otherwise=codec.Form(any_text=True, max_length=untrusted.MAX_BYTES)
 )
@@ -216,6 +225,11 @@ def from_s3(s3: S3Settings) -> RemoteSettings:
         )
     if problem := encryption_problem(s3.encryption, s3.kms_key):
         raise RemoteError(error_map.Kind.CONFIG, problem)
+    if s3.bucket in s3.endpoint.rpartition("://")[2].split("/")[1:]:
+        raise RemoteError(
+            error_map.Kind.CONFIG,
+            "the s3 relation's endpoint includes the bucket. Give only the server there",
+        )
     amazon = not s3.endpoint or "amazonaws.com" in s3.endpoint
     google = "googleapis.com" in s3.endpoint
     # Reject archive storage classes by name only for AWS. Other stores use the same names for
@@ -250,17 +264,14 @@ def from_s3(s3: S3Settings) -> RemoteSettings:
         # and each part of a multipart upload is still checked with its own MD5.
         "disable_checksum": "true",
     }
-    lines = ["[s3]"]
     for key, value in options.items():
         if _is_unsafe_value(value):
             raise RemoteError(
                 error_map.Kind.CONFIG, f"the s3 relation's {key} contains invalid characters"
             )
-        if value:
-            lines.append(f"{key} = {value}")
     folder = s3.path.strip("/")
     return RemoteSettings(
-        config="\n".join(lines) + "\n",
+        config=config_text.write({"s3": {key: value for key, value in options.items() if value}}),
         path=f"s3:{s3.bucket}" + (f"/{folder}" if folder else ""),
         ca="\n".join(part.strip() for part in s3.ca_chain if part.strip()),
         upload_headers=s3.upload_headers,
@@ -293,53 +304,72 @@ def with_encryption(
 
     Validate the arguments with `encryption_problem` first.
     """
-    replaced = ("server_side_encryption =", "sse_kms_key_id =")
-    lines = [x for x in settings.config.splitlines() if not x.startswith(replaced)]
-    lines += [f"server_side_encryption = {encryption}"]
-    lines += [f"sse_kms_key_id = {kms_key}"] if kms_key else []
-    return structs.replace(settings, config="\n".join(lines) + "\n")
+    options = {**settings.store_options, "server_side_encryption": encryption}
+    options["sse_kms_key_id"] = kms_key
+    config = config_text.write({"s3": {key: value for key, value in options.items() if value}})
+    return structs.replace(settings, config=config)
 
 
 def from_config(
-    path: str, config: str, bandwidth: str = "", environment: str = ""
+    path: str, config: str, bandwidth: str = "", environment: str = "", ca: str = ""
 ) -> RemoteSettings:
-    """Return the settings for any rclone remote.
+    """Return the settings for any rclone remote, with its slips corrected (see `slips`).
 
-    `path` is the `backup-remote` option, and `config` comes from the `rclone-config` secret.
-    For `environment`, see `variables`. For `bandwidth`, see `RemoteSettings`. A configuration that
-    may work is never changed or rejected for a slip (see `config_text`).
+    `path` is the `backup-remote` option. `config`, `environment` and `ca` are the fields of the
+    `rclone-config` secret. For `bandwidth`, see `RemoteSettings`.
 
     Raises:
         RemoteError: of kind CONFIG.
     """
-    config = config.removeprefix("\ufeff").replace("\r\n", "\n")
-    build = functools.partial(
-        RemoteSettings,
+    _check_readable(config)
+    options = slips.correct(config_text.read_options(config))
+    assigned = variables.parse(environment)
+    if "AWS_CA_BUNDLE" in dict(assigned):
+        raise RemoteError(
+            error_map.Kind.CONFIG,
+            "rclone cannot use AWS_CA_BUNDLE. Remove it from rclone-config, and put the CA's "
+            "certificate in the secret's field ca-cert",
+        )
+    if problem := next(slips.find_problems(options, path.strip(), dict(assigned)), ""):
+        raise RemoteError(error_map.Kind.CONFIG, problem)
+    return RemoteSettings(
+        config=config_text.write(config_text.group(options)),
         path=path.strip(),
         bandwidth=bandwidth.strip(),
-        environment=variables.parse(environment),
+        environment=assigned,
+        extra_ca=_read_ca(ca) if ca.strip() else "",
     )
-    with contextlib.suppress(RemoteError):  # A correction may help. If not, it is raised below.
-        as_typed = build(config)
-        if not config_text.is_unusable(config, as_typed.remote_names):
-            return as_typed
-    settings = build(config_text.correct(config) if len(config) <= _MAX_CONFIG else config)
-    for name in settings.remote_names:
-        if problem := config_text.find_problem(settings.config, name):
-            raise RemoteError(error_map.Kind.CONFIG, problem)
-    return settings
+
+
+def _read_ca(text: str) -> str:
+    """Return the certificates in the field `ca-cert`, and nothing else that it contains."""
+    pem = "\n".join(line.strip() for line in text.splitlines())  # rclone skips an indented block
+    with contextlib.suppress(certificate.CertificateError):
+        if found := certificate.bundle(pem.encode(errors="replace")):
+            return found.decode()
+    raise RemoteError(
+        error_map.Kind.CONFIG,
+        "the field ca-cert of rclone-config holds no PEM certificate. Use ca-cert#file=FILE",
+    )
+
+
+def _check_readable(config: str) -> None:
+    """Raise RemoteError for a configuration that must not be parsed."""
+    if len(config) > _MAX_CONFIG:
+        raise RemoteError(
+            error_map.Kind.CONFIG,
+            f"rclone-config is longer than {_MAX_CONFIG} characters. Remove unused remotes",
+        )
+    if "RCLONE_ENCRYPT_V0" in config:
+        raise RemoteError(
+            error_map.Kind.CONFIG,
+            "rclone-config is encrypted. Provide it as plain text, which is safe in a Juju secret",
+        )
 
 
 def _problem(settings: RemoteSettings) -> str:
     """Return why the settings are invalid, or "" if they are valid."""
     path = settings.path
-    config = settings.config
-    if len(config) > _MAX_CONFIG:
-        return f"rclone-config is longer than {_MAX_CONFIG} characters. Remove unused remotes"
-    if "RCLONE_ENCRYPT_V0" in config:
-        return (
-            "rclone-config is encrypted. Provide it as plain text, which is safe in a Juju secret"
-        )
     if re.search(r'[\x00-\x1f\x7f]|^["`]|%\(', path) or path != path.strip():
         return "backup-remote contains invalid characters"
     if settings.bandwidth and not re.fullmatch(
@@ -348,13 +378,12 @@ def _problem(settings: RemoteSettings) -> str:
         return f"the bandwidth limit {settings.bandwidth!r} must be a number with B, K, M or G"
     if not all(variables.NAME.fullmatch(name) and value for name, value in settings.environment):
         return f"each line in the environment field of rclone-config must be {variables.FORM}"
-    return "" if path.startswith("/") else _path_problem(path, config)
+    return "" if path.startswith("/") else _path_problem(path, settings.sections)
 
 
-def _path_problem(path: str, config: str) -> str:
+def _path_problem(path: str, sections: config_text.Sections) -> str:
     """Return why the path does not name a usable remote, or "" if it does."""
-    parsed = _parse_config(config)
-    remotes = {name: options.get("type", "") for name, options in (parsed or {}).items()}
+    remotes = {name: options.get("type", "") for name, options in sections.items()}
     if problem := paths.url_problem(path, remotes):
         return problem
     name, colon, below = path.partition(":")
@@ -362,8 +391,6 @@ def _path_problem(path: str, config: str) -> str:
         return f"backup-remote {path!r} must have the form name:path, or be an absolute path"
     if not name or "," in name:
         return "backup-remote must not contain rclone options. Put them in rclone-config"
-    if parsed is None:
-        return "rclone-config is not an rclone configuration: it has no [section] with options"
     if name not in remotes:
         known = ", ".join(f"[{each[:40]}]" for each in list(remotes)[:_MAX_LISTED])
         problem = (
@@ -373,18 +400,6 @@ def _path_problem(path: str, config: str) -> str:
     if remotes[name] in paths.BUCKET_TYPES and not below.strip("/"):
         return f"backup-remote {path!r} has no bucket. Write {name}:BUCKET or {name}:BUCKET/FOLDER"
     return ""
-
-
-def _parse_config(config: str) -> dict[str, dict[str, str]] | None:
-    """Return the options of each remote by its name, or None if `config` cannot be parsed."""
-    parser = configparser.RawConfigParser(strict=False, delimiters=("=",), allow_no_value=True)
-    try:
-        # Collapse long runs of white space, on which the parser takes quadratic time.
-        parser.read_string(re.sub(r"[^\S\n]{64,}", " ", config))
-    # The parser raises AttributeError if a continuation line follows an option that has no value.
-    except (configparser.Error, AttributeError):
-        return None
-    return {name: {k: v or "" for k, v in parser.items(name)} for name in parser.sections()}
 
 
 def _is_unsafe_value(value: str) -> bool:

@@ -10,15 +10,13 @@ from __future__ import annotations
 import re
 
 from backup.remote.error_map import Kind, RemoteError
+from values import shell_words
 
 NAME = re.compile(r"(?:AWS|AZURE|GOOGLE|OS)_[A-Z0-9_]+")
 """Matches the variables that rclone's backends read."""
 FORM = "NAME=value, where NAME starts with AWS_, AZURE_, GOOGLE_ or OS_"
 _ASSIGNMENT = re.compile(rf"(export\s+)?({NAME.pattern})\s*=(.*)")
-_QUOTED = re.compile(r"""(?:'([^']*)'|"((?:[^"\\]|\\.)*)")(?:\s+#.*)?""")
-_ESCAPE = re.compile(r'\\([$`"\\])')
-_NEXT_OR_COMMENT = re.compile(r"\s#|[;,]?\s(?=(?:export\s+)?[A-Z]+_[A-Z0-9_]+=)")
-_FIRST_QUOTED = re.compile(rf"[^=]*=(?:\s*{_QUOTED.pattern})?")
+_NEXT = re.compile(r"(?<=\s)(?:export\s+)?[A-Z]+_[A-Z0-9_]+=")
 _NEEDS_SHELL = "needs a shell, which the charm does not run. Write the value in single quotes"
 
 
@@ -45,16 +43,15 @@ def parse(text: str) -> tuple[tuple[str, str], ...]:
 
 
 def _split(line: str) -> list[str]:
-    """Return the assignments in a line. It is never split inside quotes or a comment."""
+    """Return the assignments in a line, without a comment. It is never split inside quotes."""
     parts: list[str] = []
-    start = 0
-    while first := _FIRST_QUOTED.match(line, start):
-        separator = _NEXT_OR_COMMENT.search(line, first.end())
-        if not separator or separator[0].endswith("#"):
-            break
-        parts.append(line[start : separator.start()])
-        start = separator.end()
-    return [*parts, line[start:]]
+    start = end = 0
+    for word in shell_words.scan(line):
+        if _NEXT.match(line, word.start()) and line[start:end] != "export":
+            parts.append(re.sub("[;,]$", "", line[start:end]))
+            start = word.start()
+        end = word.end()
+    return [*parts, line[start:end]]
 
 
 def _read_assignment(text: str, *, exported: bool) -> tuple[str, str]:
@@ -62,21 +59,11 @@ def _read_assignment(text: str, *, exported: bool) -> tuple[str, str]:
     match = _ASSIGNMENT.fullmatch(text)
     if not match or "\0" in text:
         raise ValueError(f"must be {FORM}")
-    value = _read_value(match[3], exported=exported or bool(match[1]))
-    if value is None:
-        raise ValueError(_NEEDS_SHELL)
+    value = match[3].strip()
+    if exported or match[1] or shell_words.is_quoted(value):
+        if shell_words.needs_shell(value):
+            raise ValueError(_NEEDS_SHELL)
+        value = shell_words.unquote(value)
     if not value:
         raise ValueError(f"gives {match[2]} an empty value. Set a value, or remove the variable")
     return match[2], value
-
-
-def _read_value(text: str, *, exported: bool) -> str | None:
-    """Return the value that the text after `=` stands for, or None if only a shell can tell."""
-    quoted = _QUOTED.fullmatch(text.strip())
-    if not quoted:
-        value = re.split(r"\s#", text, maxsplit=1)[0].strip()
-        return None if exported and re.search(r"""[\s$`'"\\;&|<>()]""", value) else value
-    single, double = quoted.groups()
-    if double is None:
-        return single
-    return None if re.search("[$`]", _ESCAPE.sub("", double)) else _ESCAPE.sub(r"\1", double)

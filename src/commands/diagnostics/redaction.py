@@ -12,14 +12,13 @@ import re
 from typing import TYPE_CHECKING, Any
 
 from backup import keeper_files
+from backup.remote.credentials import REDACTED
 from machine import untrusted
 from machine.untrusted import InputError
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Iterator
 
-REDACTED = "[redacted]"
-_MIN_SECRET = 4  # characters; a shorter secret could be guessed from where text is redacted
 _SAFE_FIELD = re.compile(
     r"level|ts|caller|logger|msg|error|reason|took|duration|timeout|stacktrace|path|address"
     r"|from|to|leader|name|signal|remote-addr|server-name|stream-(reader|writer)-type"
@@ -29,11 +28,6 @@ _SAFE_FIELD = re.compile(
 """Fields of etcd's log that hold no text from clients. Numbers and booleans are always kept."""
 _JOURNAL_PREFIX = re.compile(r"\d{4}-[\d:TZ+-]+ [\w.()-]+\[\d+\]: ")
 _CRASH = re.compile(r"(panic: |fatal error: |goroutine \d+ \[).*|\s+\S+\.go:\d+( \+0x[0-9a-f]+)?")
-_SECRET_NAME = re.compile(r"key|pass|secret|token|credential|account|auth|sas_|headers|pem", re.I)
-_SWITCHES = ("true", "false")
-_PRIVATE_KEY = re.compile(r"-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(-----END [A-Z ]*-----|\Z)", re.S)
-_URL_PASSWORD = re.compile(r"(?<=://)[^\s/@]+(?=@)")
-_URL_QUERY = re.compile(r"(https?://[^\s?\"']{1,2000}\?)[^\s\"']+")
 _INLINE_OPTIONS = re.compile(r",[a-z0-9_]+=.*")  # of an rclone path, as in `:s3,key=...:bucket`
 _FULL_DATABASE = re.compile(r"(Database is full): .*")  # this status lists key prefixes
 _QUOTED = re.compile(r""""(?:[^"\\\n]|\\.)*"?|(?<!\w)b?'(?:[^'\\\n]|\\.)*'?""")
@@ -41,15 +35,6 @@ _SOURCE_LINE = re.compile(r'File "/[\w./-]+\.py", line \d+, in [\w<>]+$')
 _HARMLESS = re.compile(r"|https://[\w.:\[\]-]+|[a-z-]*etcd[a-z-]*[-/]\d+")
 _HOOK_NAME = re.compile(r'(?<= )"([a-z-]+)"(?= hook\b)')  # in the messages of the Juju agent
 _HEX_DUMP = re.compile(r"(?<=\(hex\))[0-9a-f]+")  # bbolt's damage reports print keys in hex
-
-
-def remove_secrets(text: str, secrets: Iterable[str]) -> str:
-    """Return text without `secrets`, private keys, and credentials in URLs."""
-    usable = {each for each in secrets if len(each) >= _MIN_SECRET}
-    for secret in sorted(usable, key=len, reverse=True):
-        text = text.replace(secret, REDACTED)
-    text = _URL_PASSWORD.sub(REDACTED, _PRIVATE_KEY.sub(REDACTED, text))
-    return _URL_QUERY.sub(rf"\1{REDACTED}", text)
 
 
 def clean_message(text: str) -> str:
@@ -113,7 +98,4 @@ def read_secrets() -> Iterator[str]:
     yield from (key.value for key in keeper_files.KEYS.read().keys)
     for file in (keeper_files.REMOTE, keeper_files.CHOSEN, keeper_files.COPY):
         if settings := file.read():
-            options = [line.partition("=")[::2] for line in settings.config.splitlines()]
-            for name, value in (*options, *settings.environment):
-                if _SECRET_NAME.search(name) and value.strip().lower() not in _SWITCHES:
-                    yield value.strip()
+            yield from settings.secrets

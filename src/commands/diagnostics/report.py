@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 
 import errors
 import progress
+from backup.remote import credentials
 from commands.diagnostics import juju_sections, redaction, report_sections
 from commands.framework import registry, saved_files
 from commands.framework.result import CommandResult
@@ -71,7 +72,7 @@ def run(unit: str, target: str, since: str, more: Sections | None = None) -> Com
                 unit=unit,
                 now=now,
                 since=durations.format_seconds(seconds),
-                redacted=redaction.REDACTED,
+                redacted=credentials.REDACTED,
             )
             readme += "".join(f"\n{name} is missing: {why}" for name, why in missing.items())
             tarball = _pack(stem, {"README.txt": readme, **contents})
@@ -123,7 +124,7 @@ def _pack(folder: str, contents: dict[str, str]) -> bytes:
     buffer = io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w:gz", compresslevel=6) as tarball:
         for name, text in contents.items():
-            data = f"{redaction.remove_secrets(text, secrets).strip()}\n".encode(errors="replace")
+            data = f"{credentials.remove(text, secrets).strip()}\n".encode(errors="replace")
             entry = tarfile.TarInfo(f"{folder}/{name}")
             entry.size = len(data)
             entry.mtime = int(time.time())

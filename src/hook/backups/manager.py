@@ -121,9 +121,9 @@ class Backups:
     @classmethod
     def from_charm(cls, charm: ops.CharmBase, node: Node, related: Choice) -> Backups:
         """Build a `Backups` from the charm's options and the S3 relation's remote, `related`."""
-        config, environment = rclone_config.read(charm.model, charm.config)
+        config, environment, ca = rclone_config.read(charm.model, charm.config)
         settings = node.settings
-        way = (config, settings.backup_bandwidth, environment, processes.proxies())
+        way = (config, settings.backup_bandwidth, environment, processes.proxies(), ca)
         chosen = selection.choose(related, settings.backup_remote, *way)
         second = selection.choose(selection.OFF, settings.backup_copy_remote, *way)
         copy = selection.choose_copy(chosen, second)

@@ -160,7 +160,7 @@ def test_bootstrap_selects_no_backup_without_a_usable_remote(chosen, named, held
     assert bool(sentence) == held
 
 
-_BROKEN = "[gone]\ntype = alias\nremote = undefined:\n"
+_BROKEN = "[gone]\ntype = undefined\n"
 LOST = Choice(selection.RemoteState.READY, remote_settings.from_config("gone:x", _BROKEN))
 
 

@@ -1,13 +1,16 @@
-"""A real rclone confirms which slips in rclone-conf work, and which it rejects."""
+"""A real rclone reads rclone-conf as the charm does, and trusts the secret's CA."""
 
 from __future__ import annotations
+
+import json
+import textwrap
 
 import backup_parts as parts
 import pytest
 
-from backup.remote import rclone, settings
-from backup.remote.error_map import RemoteError
-from support.any_record import replace
+from backup.remote import config_text, rclone, settings
+from backup.remote.error_map import Kind, RemoteError
+from functional import signing
 
 RIGHT = f"""\
 [store]
@@ -23,47 +26,52 @@ pytestmark = pytest.mark.usefixtures("rclone_build")
 
 @pytest.fixture
 def connect(s3_server, bucket):
-    """Return a function that gives the remote as typed, and as the charm reads it."""
-
-    def build(config: str, name: str = "store") -> tuple[rclone.Remote, rclone.Remote]:
-        config = config.replace("PORT", str(s3_server.port))
-        as_typed = settings.RemoteSettings(config, f"{name}:{bucket}", ca=s3_server.ca)
-        read = replace(settings.from_config(as_typed.path, config), ca=s3_server.ca)
-        return rclone.Remote(as_typed), rclone.Remote(read)
+    def build(config: str = RIGHT, name: str = "store", ca: str = s3_server.ca) -> rclone.Remote:
+        config = config.replace("PORT", str(s3_server.port)).replace("BUCKET", bucket)
+        return rclone.Remote(settings.from_config(f"{name}:{bucket}", config, ca=ca))
 
     return build
+
+
+def test_rclone_reads_the_same_values(tmp_path):
+    text = (
+        '[ a ]\n  type: local\n"b" = `` c`` # d\ne = """f"g""" h\n[i]\nj = "k" ; l\n[a]\nm = =\n'
+    )
+    sections = config_text.read(text)
+    remote = rclone.Remote(settings.RemoteSettings(text, "a:"))
+    (tmp_path / "typed.conf").write_text(text)
+    assert json.loads(remote._run(["config", "dump"])) == sections
+    assert json.loads(remote._run(["config", "dump", "--config", f"{tmp_path}/typed.conf"])) == (
+        sections
+    )
 
 
 @pytest.mark.parametrize(
     ("config", "name"),
     [
-        (RIGHT + "aws_region = eu\naws_session_token = OLD\n", "store"),
-        (RIGHT.replace("type = s3", '"type" = `s3` # the backend'), "store"),
-        (RIGHT.replace("access_key_id", '"access_key_id"'), "store"),
-        (RIGHT + "remote = old:\n[old]\nregion = eu\n", "store"),
-        (RIGHT + "[store.child]\nendpoint = https://127.0.0.1:PORT\n", "store.child"),
+        ("\ufeff" + textwrap.indent(RIGHT, "  ").replace("\n", " \r\n"), "store"),
+        (RIGHT.replace(parts.SECRET, f'"{parts.SECRET}"').replace("access_key_id", "access-key"),
+         "store"),
+        (RIGHT + "[store.child]\nregion = eu\n", "store.child"),
     ],
-    ids=["ignored names", "quoted type", "quoted name", "ignored wrapping", "inherited type"],
-)
-def test_configuration_that_works_is_used_as_typed(connect, config, name):
-    as_typed, read = connect(config, name)
-    assert as_typed.check() == ""
-    assert read.settings == as_typed.settings
+    ids=["saved on Windows", "corrected", "inherited"],
+)  # fmt: skip
+def test_configuration_works(connect, config, name):
+    assert connect(config, name).check() == ""
 
 
-@pytest.mark.parametrize(
-    ("right", "typed"),
-    [("= s3", '= "s3"'), ("= s3", "= S3"), ("secret_access_key", "aws_secret_access_key")],
-)
-def test_configuration_that_is_corrected_did_not_work(connect, right, typed):
-    as_typed, read = connect(RIGHT.replace(right, typed))
-    with pytest.raises(RemoteError):
-        as_typed.put_bytes("probe", b"x")
-    assert read.check() == ""
+def test_private_ca_is_trusted_only_from_the_secret(connect, s3_server, tmp_path):
+    other = signing.Authority(tmp_path, "other").pem.read_text()
+    for ca in ("", other):
+        with pytest.raises(RemoteError, match="field ca-cert") as caught:
+            connect(ca=ca).list()
+        assert caught.value.kind is Kind.CA
+    saved = "\ufeff" + textwrap.indent(other + s3_server.ca, "  ").replace("\n", " \r\n")
+    assert connect(ca=saved).list() == ()
 
 
-def test_error_of_the_store_names_the_slip(connect):
-    _, read = connect(RIGHT.replace(parts.SECRET, f'"{parts.SECRET}"'))
-    with pytest.raises(RemoteError, match="value of secret_access_key") as caught:
-        read.check()
-    assert parts.SECRET not in str(caught.value)
+def test_store_that_does_not_list_its_uploads_fails_the_test(connect):
+    """Backticks get the bucket past the parser, as a host name that includes it may."""
+    remote = connect(RIGHT.replace("https://127.0.0.1:PORT", "`https://127.0.0.1:PORT/BUCKET`"))
+    with pytest.raises(RemoteError, match="without a bucket"):
+        remote.check()

@@ -58,7 +58,7 @@ def test_recent_promotion_is_an_obstacle_before_its_first_write(local):
 
 @pytest.mark.slow
 def test_unreadable_remote_is_an_obstacle():
-    config = "[disk]\ntype = alias\nremote = missing:\n"
+    config = "[disk]\ntype = undefined\n"
     assert check(rclone.Remote(settings.from_config("disk:backups", config))) == "unreadable"
 
 

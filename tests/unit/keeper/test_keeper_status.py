@@ -163,7 +163,7 @@ def test_local_remotes_list_their_folders():
     assert remote_settings.from_config(odd, "").local_folders == (odd,)
     crypt = "[c]\ntype = crypt\nremote = /srv/etcd backups:1\n"
     assert remote_settings.from_config("c:", crypt).local_folders == (odd,)
-    combined = "[c]\ntype = combine\nupstreams = one=/a two=s3:b\n"
+    combined = "[c]\ntype = combine\nupstreams = one=/a two=s3:b\n[s3]\ntype = s3\n"
     assert remote_settings.from_config("c:one", combined).local_folders == ("/a",)
 
 

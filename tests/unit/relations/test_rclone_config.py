@@ -8,17 +8,21 @@ from ops import testing
 
 from relations import rclone_config
 
-CONTENT = {"rclone-conf": "[vault]\ntype = local\n", "environment": "AWS_REGION=here"}
+CONTENT = {
+    "rclone-conf": "[vault]\ntype = local\n",
+    "environment": "AWS_REGION=here",
+    "ca-cert": "PEM",
+}
 
 
 @pytest.mark.parametrize(
     ("content", "granted", "expected"),
     [
-        (CONTENT, True, (CONTENT["rclone-conf"], CONTENT["environment"])),
-        ({"rclone-conf": "[vault]"}, True, ("[vault]", "")),
-        ({"other": "field"}, True, ("", "")),
-        (CONTENT, False, ("", "")),
-        (None, True, (None, "")),
+        (CONTENT, True, tuple(CONTENT.values())),
+        ({"rclone-conf": "[vault]"}, True, ("[vault]", "", "")),
+        ({"other": "field"}, True, ("", "", "")),
+        (CONTENT, False, ("", "", "")),
+        (None, True, (None, "", "")),
     ],
 )
 def test_secret_is_read_only_if_set_and_granted(content, granted, expected):

@@ -1,11 +1,16 @@
-"""Slips in the field rclone-conf are corrected if it cannot work as typed, or else named."""
+"""Slips in the field rclone-conf are corrected if they have one meaning, or else rejected.
+
+These cases must never run rclone: it would send the requests of several to AWS.
+"""
 
 from __future__ import annotations
 
+import json
+
 import pytest
 
-from backup.remote import settings
-from backup.remote.error_map import RemoteError
+from backup.remote import config_text, settings
+from backup.remote.error_map import Kind, RemoteError
 
 RIGHT = """\
 [store]
@@ -16,134 +21,156 @@ endpoint = https://s3.example
 region = eu
 """
 SAFE = "[safe]\ntype = crypt\nremote = store:bucket\npassword = abc\n"
+ENDPOINT = "endpoint = https://s3.example"
 
 
 def read(config: str, path: str = "store:bucket") -> str:
     return settings.from_config(path, config).config
 
 
-SLIPS = [
-    ("= KEY", '= "KEY"'),
-    ("= KEY", "= \u201cKEY\u201d"),
-    ("= se/cr+et=", "= 'se/cr+et='  # from the console"),
-    ("region = eu", "  region = eu ; Ireland"),
-    ("region = eu", "AWS_DEFAULT_REGION=eu"),
-    ("endpoint", "endpoint_url"),
-]
-"""Slips with which rclone still sends requests, so that some store may accept them."""
+def reject(config: str, path: str = "store:bucket", **fields: str) -> str:
+    with pytest.raises(RemoteError) as caught:
+        settings.from_config(path, config, **fields)
+    assert caught.value.kind is Kind.CONFIG
+    assert "se/cr+et" not in str(caught.value)
+    return str(caught.value)
 
 
 @pytest.mark.parametrize(
     ("right", "typed"),
     [
+        ("[store]", "\ufeff[ store ] # production"),
+        ("\n", "\r\n"),
+        ("\n", "\r"),
+        ("\n", " \t\n\n; note\n  "),
+        ("\nregion", "\n\tregion"),
+        (" = ", "="),
+        (" = ", "\u00a0=\u00a0"),
         ("type = s3", 'Type = "s3"'),
         ("type = s3", "type: S3"),
-        ("\n", "\r"),
+        ("type = s3", '"type" = `s3` # the backend'),
         ("https://s3.example", '"https://s3.example"'),
+        ("= KEY", "= \u201cKEY\u201d"),
+        ("= se/cr+et=", "= 'se/cr+et='  # from the console"),
         ("access_key_id = KEY", 'export AWS_ACCESS_KEY_ID="KEY"'),
-        ("access_key_id", "aws_access_key_id"),
         ("access_key_id", "access-key"),
         ("secret_access_key", "aws_secret_access_key"),
-        ("secret_access_key", "secret_key"),
+        ("region = eu", "region = eu ; Ireland"),
+        ("region = eu", "AWS_DEFAULT_REGION=eu\nregion = eu"),
     ],
 )
-def test_slip_that_rclone_rejects_is_corrected(right: str, typed: str):
+def test_file_as_people_save_it_equals_the_clean_one(right: str, typed: str):
     assert read(RIGHT.replace(right, typed)) == RIGHT
-
-
-@pytest.mark.parametrize(("right", "typed"), SLIPS)
-def test_other_slips_are_corrected_along_with_it(right: str, typed: str):
-    assert read(RIGHT.replace(right, typed).replace("= s3", '= "s3"')) == RIGHT
-
-
-@pytest.mark.parametrize(
-    ("config", "named"),
-    [
-        (RIGHT.replace("= KEY", '= "KEY"'), "value of access_key_id"),
-        (RIGHT.replace("se/cr+et=", "'se/cr+et='"), "value of secret_access_key"),
-        (RIGHT.replace("= eu", "= eu ; Ireland"), "value of region"),
-        (RIGHT.replace("region", "aws_region"), "aws_region. Write region"),
-        (RIGHT.replace("endpoint", "endpoint_url"), "endpoint_url. Write endpoint"),
-        (RIGHT.replace("endpoint", "end_point"), "end_point. Write endpoint"),
-        (RIGHT.replace("access_key_id", "aws_access_key_id").replace("secret_", "aws_secret_"),
-         "aws_access_key_id. Write access_key_id"),
-        ("[store]\ntype = s3\nacces_key_id = OLD\n", "acces_key_id. Write access_key_id"),
-        ("[store]\ntype = s3\nENV-AUTH = true\n", "ENV-AUTH. Write env_auth"),
-        ("[store]\ntype = azureblob\nsas_url = x\nAccount = old\n", "Account. Write account"),
-    ],
-)  # fmt: skip
-@pytest.mark.parametrize("path", ["store:bucket", "safe:"])
-def test_slip_that_may_work_is_kept_and_named(config: str, named: str, path: str):
-    """Release 1.2.0 passed these to rclone as they are, and a refresh must not move backups."""
-    config += SAFE
-    found = settings.from_config(path, config)
-    assert found == settings.RemoteSettings(config, path)
-    assert named in found.slip
-    assert "se/cr+et" not in found.slip
-
-
-@pytest.mark.parametrize(
-    "config",
-    [
-        RIGHT.replace(" = ", "="),
-        RIGHT.replace("se/cr+et=", "a #b;c"),
-        RIGHT.replace("se/cr+et=", '"""quoted"""'),
-        RIGHT + "endpoint_url = https://other.example\nsts_endpoint = https://sts.example\n",
-        RIGHT + '\n# comment\n[unused]\nacces_key_id = x\nupstreams = "a b:c"\n',
-        "[store]\ntype = s3\nenv_auth = true\naws_access_key_id = OLD\nsts_endpoint = x\n",
-        "[store]\ntype = s3\n",
-        RIGHT.replace("\n", "\n  "),
-        RIGHT.replace("type = ", "type: "),
-        RIGHT.replace("type = s3", '"type" = s3'),
-        RIGHT.replace("type = s3", "type = `s3` # the backend"),
-        RIGHT.replace("= KEY", '= `"KEY"`'),
-        RIGHT.replace("access_key_id", '"access_key_id"'),
-        RIGHT + "[unused]\nType = 'S3'\n",
-        "[store]\ntype = s3\nenv_auth = true\naccess_key_id = OLD\n",
-        '[store]\ntype = swift\nkey = "in quotes"\nendpoint_url = x\n',
-    ],
-)
-def test_configuration_without_a_slip_is_unchanged(config: str):
-    found = settings.from_config("store:bucket", config)
-    assert (found.config, found.slip) == (config, "")
-
-
-@pytest.mark.parametrize(
-    ("config", "path"),
-    [
-        (RIGHT + "[store.eu]\nregion = eu\n", "store.eu:bucket"),
-        (RIGHT + "remote = old:\n[old]\nendpoint_url = x\n", "store:bucket"),
-        (RIGHT + "# was\rendpoint = https://old.example\n", "store:bucket"),
-        (RIGHT.replace("type", "Type"), "/srv/backups"),
-    ],
-    ids=["inherited type", "ignored wrapping", "carriage return in a comment", "local folder"],
-)
-def test_rare_configuration_that_works_is_unchanged(config: str, path: str):
-    assert read(config, path) == config
 
 
 @pytest.mark.parametrize(
     ("right", "typed", "named"),
     [
+        *(
+            ("endpoint", name, "line 5 of rclone-config gives an address")
+            for name in ("endpoint_url", "AWS_ENDPOINT_URL", "Endpoint", "endpiont", "host_base")
+        ),
+        ("region = eu", "endpoint_url = https://other.example", "line 6"),
+        (ENDPOINT, "provider = Minio", "has no endpoint"),
+        (ENDPOINT, "provider = Ceph\nendpoint =", "has no endpoint"),
+        ("s3.example", "s3.example/bucket", "bucket in the endpoint"),
+        ("https://s3.example", "s3.example:9000/bucket/", "bucket in the endpoint"),
+        ("s3.example", "bucket.s3.eu-west-1.amazonaws.com", "bucket in the endpoint"),
+        ("region = eu", "[store]\nendpoint = https://old.example", "same option as line 5"),
+        ("[store]", f"{ENDPOINT}\n[store]", "line 1 of rclone-config belongs to no remote"),
+        ("[store]", f"[DEFAULT]\n{ENDPOINT}\n[store]", "belongs to no remote"),
+        ("s3.example", "%(region)s.example", "%(NAME)s"),
         ("type = s3\n", "", "no type"),
-        ("access_key_id", "acces_key_id", "acces_key_id. Write access_key_id"),
+        ("access_key_id", "acces_key_id", "Write access_key_id"),
         ("secret_access_key", "password", "no secret_access_key"),
-        ("[store]", "[default]", r"It has \[default\], \[safe\]"),
     ],
 )
-def test_uncertain_slip_is_named(right: str, typed: str, named: str):
-    config = RIGHT.replace(right, typed) + SAFE
-    for path in ("store:bucket", "safe:")[: 1 if "[" in right else 2]:
-        with pytest.raises(RemoteError, match=named) as caught:
-            read(config, path)
-        assert "se/cr+et" not in str(caught.value)
+@pytest.mark.parametrize("path", ["store:bucket", "safe:", "both:"])
+def test_slip_in_the_store_is_rejected(right: str, typed: str, named: str, path: str):
+    union = "[both]\ntype = union\nupstreams = /mnt store:bucket:nc\n"
+    assert named in reject(RIGHT.replace(right, typed) + SAFE + union, path)
 
 
-def test_correction_never_changes_the_key_of_a_crypt_remote():
-    """rclone ignores `PASSWORD2`, so existing backups were encrypted without it."""
-    safe = RIGHT + "[safe]\ntype = crypt\nremote = store:bucket\n{}\nPASSWORD2 = salt\n"
-    assert read(safe.format('PASSWORD = "abc"'), "safe:") == safe.format("password = abc")
+@pytest.mark.parametrize(
+    ("right", "typed", "named"),
+    [
+        ("store:bucket", "store/bucket", "unit's own disk"),
+        ("store:bucket", "store", "unit's own disk"),
+        ("store:bucket", "s3://bucket", "no section"),
+        ("store:bucket", "store:bucket/etcd # production", "comment"),
+        ("abc", "abc\nPASSWORD2 = salt", "lower case"),
+    ],
+)
+def test_slip_in_a_crypt_section_is_rejected(right: str, typed: str, named: str):
+    assert named in reject(RIGHT + SAFE.replace(right, typed), "safe:")
 
 
-def test_request_for_a_cloud_role_is_read_in_any_spelling():
-    assert read("[store]\ntype = S3\nENV-AUTH = true\n").endswith("\nenv_auth = true\n")
+def test_variable_that_rclone_ignores_is_rejected():
+    endpoint = "AWS_ENDPOINT_URL=https://s3.example"
+    assert "ignores AWS_ENDPOINT_URL" in reject(RIGHT.replace(ENDPOINT, ""), environment=endpoint)
+    assert settings.from_config("store:bucket", RIGHT, environment=endpoint)
+    assert "ca-cert" in reject(RIGHT, environment="AWS_CA_BUNDLE=/etc/ca.pem")
+
+
+def test_relation_with_the_bucket_in_its_endpoint_is_rejected():
+    with pytest.raises(RemoteError, match="includes the bucket"):
+        settings.from_s3(settings.S3Settings("etcd", "a", "s", "https://s3.example/etcd/"))
+    assert settings.from_s3(settings.S3Settings("etcd", "a", "s", "https://etcd/storage/s3"))
+
+
+@pytest.mark.parametrize(
+    "option",
+    [
+        "key_pem = -----BEGIN EC PRIVATE KEY-----\nPLANTED\nAB==\n-----END EC PRIVATE KEY-----",
+        "key_pem = -----BEGIN EC PRIVATE KEY-----\n PLANTED==\n -----END EC PRIVATE KEY-----",
+        'service_account_credentials = {\n  "PLANTED": "PLANTED"\n}',
+        "pass = wrapped\nPLANTED==",
+        "pass = `PLANTED",
+    ],
+)
+def test_secret_on_several_lines_is_rejected_without_quoting_it(option: str):
+    message = reject(f"[store]\ntype = sftp\n{option}\n")
+    assert message.startswith("line ") and "PLANTED" not in message
+
+
+def test_missing_section_names_the_others():
+    assert "It has [default], [safe]" in reject(RIGHT.replace("[store]", "[default]") + SAFE)
+
+
+@pytest.mark.parametrize(
+    "config",
+    [
+        RIGHT.replace("se/cr+et=", "a #b;c"),
+        RIGHT.replace("s3.example", "s3.example:9000/"),
+        RIGHT.replace("s3.example", "s3.eu-west-1.amazonaws.com"),
+        RIGHT + "endpoint_url = https://s3.example\nsts_endpoint = https://sts.example\n",
+        RIGHT + "use_accelerate_endpoint = true\nlist_url_encode = false\n",
+        RIGHT + '\n[unused]\ntype = s3\nendpoint_url = x\nupstreams = "a b:c"\n',
+        "[store]\ntype = s3\nprovider = AWS\nenv_auth = true\naccess_key_id = OLD\n",
+        '[store]\ntype = swift\nkey = "in quotes"\nendpoint_type = public\n',
+        "[store]\ntype = azureblob\nendpoint = http://127.0.0.1:1/account\nsas_url = x\n",
+        "[store]\ntype = crypt\nremote = /mnt/backups\npassword = abc\n",
+    ],
+)
+def test_configuration_without_a_slip_is_unchanged(config: str):
+    assert read(config) == config
+
+
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [("endpoint", "https://example.com/storage/s3"), ("pass", '"a"'), ("pass", " `a` ")],
+)
+def test_value_in_backticks_is_used_exactly(name: str, value: str):
+    found = settings.from_config("store:b", f"[store]\ntype = s3\n{name} = `{value}`\n")
+    assert config_text.read(config_text.write(found.sections))["store"][name] == value
+
+
+def test_stored_settings_open_despite_a_slip():
+    """The keeper continues with them while the status asks for a correction."""
+    config = RIGHT.replace("endpoint", "End Point")
+    stored = settings.RemoteSettings.from_json(json.dumps({"config": config, "path": "store:b"}))
+    assert config_text.write(stored.sections) == config
+
+
+def test_field_without_a_certificate_is_rejected():
+    assert "ca-cert" in reject(RIGHT, ca="/home/me/ca.pem")

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from backup.remote import error_map
+from backup.remote import error_map, process, settings
+from backup.remote.error_map import RemoteError
 
 
 @pytest.mark.parametrize(
@@ -69,13 +70,37 @@ def test_long_reason_is_shortened():
     assert len(reason) <= 240
 
 
+def explain(options: str, said: str, environment: str = "") -> RemoteError:
+    made = settings.from_config("vault:b", f"[vault]\n{options}", environment=environment)
+    return process.Process(made)._to_error(1, said)
+
+
 def test_secrets_are_redacted():
-    config = "[vault]\ntype = s3\nsecret_access_key = hunter22\nregion = eu-west\n"
-    said = "Failed to rcat: InvalidToken: hunter22 of eu-west"
-    error = error_map.to_error("vault:b", 1, said, config)
-    assert str(error) == "vault:b refuses the credentials: InvalidToken: *** of eu-west"
+    options = "type = s3\naccess_key_id = KEY1\nsecret_access_key = hunter22\nregion = eu-west\n"
+    error = explain(options, "Failed to rcat: InvalidToken: hunter22 of eu-west")
+    assert str(error) == "vault:b refuses the credentials: InvalidToken: [redacted] of eu-west"
     assert error.kind is error_map.Kind.CREDENTIALS
     assert not error.transient
+
+
+PLANTED = "PLANTED" * 4
+
+
+@pytest.mark.parametrize(
+    ("options", "said", "environment"),
+    [
+        (rf"key_pem = -----BEGIN KEY-----\n{PLANTED}\nAB==", f"bad line {PLANTED}", ""),
+        (f'token = {{"access_token":"{PLANTED}"}}', f"{PLANTED} has expired", ""),
+        (f"sas_url = https://a.example/c?sig={PLANTED}", f"signature {PLANTED} is wrong", ""),
+        ("url = https://me:PLANTED@a.example", 'Get "https://me:PLANTED@a.example": EOF', ""),
+        (f"pass = {PLANTED}", f"{'x' * 50} {PLANTED} {'y' * 220}", ""),
+        ("pass = PLANTED  twice", "PLANTED  twice is wrong", ""),
+        ("env_auth = true", "PLANTED is wrong", "OS_PASSWORD=PLANTED"),
+    ],
+    ids=["PEM", "JSON", "signature", "URL", "cut in two", "spaces", "variable"],
+)
+def test_error_repeats_no_part_of_a_secret(options, said, environment):
+    assert "LANTED" not in str(explain(f"type = swift\n{options}", said, environment))
 
 
 NOT_SAVED = "Failed to save config after 4 tries: open /proc/self/fd/x: no such file or directory"

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import configparser
 import json
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from backup.remote import defaults
+from backup.remote import config_text, defaults
 from backup.remote.error_map import Kind, RemoteError
 from backup.remote.settings import RemoteSettings, from_config
 
@@ -79,7 +78,7 @@ def test_settings_stored_by_the_first_release_still_open():
         "bandwidth": "",
         "environment": [],
     }
-    assert RemoteSettings.from_json(json.dumps(stored)) == from_config("aws:b/etcd", config)
+    assert RemoteSettings.from_json(json.dumps(stored)) == RemoteSettings(config, "aws:b/etcd")
 
 
 def test_google_s3_is_found_below_other_remotes():
@@ -90,9 +89,8 @@ def test_google_s3_is_found_below_other_remotes():
 
 
 def test_defaults_do_not_override_the_configuration():
-    parser = configparser.RawConfigParser()
-    parser.read_string(defaults.with_defaults(CONFIG + "[own]\nshell_type=unix\ntype=sftp"))
-    assert {name: dict(parser[name]) for name in parser.sections()} == {
+    sections = config_text.read(CONFIG + "[own]\nshell_type=unix\ntype=sftp")
+    assert defaults.with_defaults(sections) == {
         "aws": {"type": "s3", "no_head": "true", "no_check_bucket": "true"},
         "box": {"type": "sftp", "shell_type": "none", "disable_hashcheck": "true"},
         "vault": {"type": "crypt", "remote": "aws:b"},
