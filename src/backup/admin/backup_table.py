@@ -119,7 +119,7 @@ def _describe_listing(listing: Listing) -> Iterator[str]:
         if pin := listing.pins.get(backup.id):
             yield f"{backup.id} is pinned: {pin.description}"
     if listing.locked:
-        yield f"Expired copies that the second remote refuses to delete: {len(listing.locked)}."
+        yield f"Expired copies that the second remote still has: {len(listing.locked)}."
     if listing.owner:
         yield f"The folder belongs to {listing.owner.description}."
     if listing.local:

@@ -25,6 +25,9 @@ if TYPE_CHECKING:
     from backup.keeper_files import Config, Status
 
 _TIMEOUT = 5.0  # seconds; `health` must respond while the remote does not
+# Seconds for the archive, once the remote has responded. A week of it takes sixty requests.
+_ARCHIVE_TIMEOUT = 40.0
+_UNLISTED = "the archive could not be listed, so run health on the unit that takes the backups"
 
 
 class CurrentStatus(msgspec.Struct, frozen=True):
@@ -32,16 +35,19 @@ class CurrentStatus(msgspec.Struct, frozen=True):
 
     Attributes:
         archived_until: the Unix time up to which the archive continues the newest backup, or 0.
+        archive_note: says that `archived_until` is unknown, or "".
     """
 
     status: Status
     archived_until: float = 0.0
+    archive_note: str = ""
 
 
 def read(config: Config, status: Status, cluster_id: int, *, with_archive: bool) -> CurrentStatus:
     """List the remote, unless the keeper already reports that backups are stopped or failing."""
     if config.off or not cluster_id or status.role == "off" or status.error or status.write_denial:
         return CurrentStatus(status)
+    with_archive = with_archive and bool(config.archive_interval)
     readings: list[Assessment] = []
 
     def collect() -> None:
@@ -54,8 +60,14 @@ def read(config: Config, status: Status, cluster_id: int, *, with_archive: bool)
     task.wait(_TIMEOUT)
     if not readings:
         return CurrentStatus(status)
+    task.wait(_ARCHIVE_TIMEOUT)
     found = readings[-1]
-    return CurrentStatus(summary.summarise(status, found, time.time()), found.archived_until)
+    plan = found.plan_newest()
+    return CurrentStatus(
+        summary.summarise(status, found, time.time()),
+        plan.archived_until if plan else 0.0,
+        _UNLISTED if with_archive and found is readings[0] else "",
+    )
 
 
 def _assess(config: Config, cluster_id: int, *, with_archive: bool) -> Iterator[Assessment]:
@@ -70,6 +82,6 @@ def _assess(config: Config, cluster_id: int, *, with_archive: bool) -> Iterator[
     )
     found = assess(stored, config.claimant, cluster_id)
     yield found
-    if with_archive and config.archive_interval:
+    if with_archive:
         archive = Archive(remote, config.folder, keys=config.signing_keys())
         yield found.with_segments(archive.list_segments(cluster_id))

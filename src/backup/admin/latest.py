@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import logging
 import math
-import sys
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -14,18 +13,15 @@ from backup.admin import operations, restore_target
 from backup.admin.restore_target import RestoreTarget
 from backup.catalog import manifest
 from backup.continuity import newest
-from backup.pitr import auth_history, recovery_points
+from backup.pitr import auth_history, choice
 from backup.pitr.auth_history import AuthTarget
 from backup.pitr.recovery_points import RebuildPlan
 from backup.remote.error_map import RemoteError
 from errors import BackupError
 
 if TYPE_CHECKING:
-    import pathlib
-
     from backup.catalog.manifest import Manifest
     from backup.continuity.assessment import Assessment
-    from backup.pitr.archive import Archive, Segment
 
 log = logging.getLogger(__name__)
 
@@ -64,18 +60,22 @@ def _choose_remote(backups: operations.Operations, cluster_name: str) -> Restore
         )
     if not listing.manifests:
         raise BackupError(f"{backups.describe_empty(cluster_name)}. Nothing was changed")
-    try:
-        base = newest.choose_backup(found)
-    except LookupError as error:
-        raise BackupError(str(error)) from error
-    segments = found.points.timelines.get(base.cluster_id, [])
     with create.work_directory(backups.workdir) as folder:
-        revision = _last_intact_revision(archive, segments, base, folder)
+        damaged = set[str]()
+        while True:
+            try:
+                plan = choice.choose(found.points, choice.Newest(), damaged)
+            except LookupError as error:
+                raise BackupError(str(error)) from error
+            if archive.download_intact(plan.segments[-1:], folder) == plan.segments[-1:]:
+                break
+            damaged.add(plan.segments[-1].name)
+        segments = found.points.timelines.get(plan.base.cluster_id, [])
         last_two = sorted(segments, key=lambda each: (each.last, each.ended))[-2:]
         headers = auth_history.read_headers(archive, last_two, folder)
-    trusted = found.points.trusted_backups(base.cluster_id)
-    auth = auth_history.target_at(revision, math.inf, trusted, headers)
-    return _build_target(backups, found, newest.plan_rebuild(found, base, revision), auth)
+    trusted = found.points.trusted_backups(plan.base.cluster_id)
+    auth = auth_history.target_at(plan.revision, math.inf, trusted, headers)
+    return _build_target(backups, found, plan, auth)
 
 
 def _build_target(
@@ -95,15 +95,6 @@ def _build_target(
             f"WARNING: this restore discards {later} later revisions, which are in no archive"
         )
     return RestoreTarget(plan, found.points, max(later, 0), auth=auth, warnings=tuple(warnings))
-
-
-def _last_intact_revision(
-    archive: Archive, segments: list[Segment], base: Manifest, folder: pathlib.Path
-) -> int:
-    """Return how far the archive continues a backup. A dying unit may have cut its last upload."""
-    chain = recovery_points.segment_chain(segments, base.revision, sys.maxsize)
-    intact = (each for each in reversed(chain) if archive.download_intact([each], folder))
-    return next((each.last for each in intact), base.revision)
 
 
 def describe(target: RestoreTarget) -> str:

@@ -13,7 +13,6 @@ from msgspec import structs
 import errors
 from backup import create, keeper_files, keeper_status, schedule, secondary, verify, worker
 from backup.admin import folders
-from backup.catalog import listing as backup_listing
 from backup.catalog import pins, repository
 from backup.catalog.listing import Listing
 from backup.catalog.manifest import Manifest
@@ -25,7 +24,7 @@ from backup.continuity.assessment import Assessment, Stored, assess
 from backup.continuity.missing import FolderMemory, Remembered
 from backup.local.catalog import LocalCatalog
 from backup.local.store import ID_PREFIX, LocalSnapshot
-from backup.pitr import archive
+from backup.pitr import archive, choice
 from backup.pitr.recovery_points import RecoveryPoints
 from backup.remote import rclone
 from backup.remote.error_map import RemoteError
@@ -100,7 +99,7 @@ class Operations(msgspec.Struct, frozen=True):
         """Return the backup that a `backup-id` names, and the assessment of the place that has it.
 
         `latest` and `proven` mean this unit's local snapshots only if no remote is configured. A
-        remote that fails may have far newer data. For `sound`, see `listing.select`.
+        remote that fails may have far newer data. For `sound`, see `choice.Named`.
 
         Raises:
             BackupError: no backup matches, or several do.
@@ -112,7 +111,7 @@ class Operations(msgspec.Struct, frozen=True):
                 if not found.listing.manifests and not found.listing.primary_error:
                     raise BackupError(self.describe_empty(cluster_name))
             else:
-                own_only = backup_listing.is_alias(wanted)
+                own_only = choice.is_alias(wanted)
                 listing = self.local.read_own() if own_only else self.local.read()
                 if not listing.manifests:
                     also = f", and {keeper_files.NO_REMOTE}" if self.is_local_only else ""
@@ -282,14 +281,8 @@ class Operations(msgspec.Struct, frozen=True):
             problems.append(reverted.describe(name, self.folder, listing.newest.cluster_id))
         problems += [found.fork_message] if found.forked else []
         problems += listing.problems
-        if undeleted := self._undeleted(listing.without(listing.secondary_only)):
-            problems.append(
-                f"{len(undeleted)} backups are older than backup-retention allows, but have not "
-                "been deleted. The storage service has either locked them or denied permission to "
-                "delete them"
-            )
         copies = listing.without({m.id for m in listing.manifests} - (listing.copied or set()))
-        locked = self._undeleted(copies)
+        locked = frozenset[str]() if found.denial else self._undeleted(copies)
         listing = structs.replace(listing, problems=tuple(problems), locked=locked)
         return structs.replace(points, listing=listing)
 
@@ -527,12 +520,12 @@ def resolve_folder(own: str, cluster_name: str) -> str:
 
 
 def select(listing: Listing, wanted: str, *, sound: bool = True) -> Manifest:
-    """Return the backup that an operator names. See `listing.select`.
+    """Return the backup that an operator names. See `choice.Named`.
 
     Raises:
         BackupError: no backup matches, or several do.
     """
     try:
-        return backup_listing.select(listing, wanted, sound=sound)
+        return choice.choose(RecoveryPoints(listing), choice.Named(wanted, sound)).base
     except LookupError as error:
         raise BackupError(str(error)) from error

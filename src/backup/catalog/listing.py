@@ -1,4 +1,4 @@
-"""Build the list of a cluster's backups from the objects in its folder, and select from it."""
+"""Build the list of a cluster's backups from the objects in its folder."""
 
 from __future__ import annotations
 
@@ -253,71 +253,6 @@ class Listing(records.PartlyCompared, frozen=True, dict=True):
 
     def _is_verified(self, manifest: Manifest) -> bool:
         return manifest.verified_at is not None and not self.doubt(manifest)
-
-
-def is_alias(wanted: str) -> bool:
-    """Return whether a `backup-id` leaves the choice of the backup to the charm."""
-    return wanted.strip().lower() in ("latest", "proven")
-
-
-def select(listing: Listing, wanted: str, *, sound: bool = True) -> Manifest:
-    """Return the backup that an operator names.
-
-    `wanted` is `latest`, `proven` (the newest verified backup), an ID, the start of an ID, or the
-    last six digits of an ID. If this application has not verified any backup, `proven` selects the
-    newest backup whose unsigned manifest says that it was verified. The operator may choose to
-    trust that manifest.
-
-    `latest` prefers this application's backups. With `sound`, it passes over those in doubt.
-
-    Raises:
-        LookupError: no backup matches, or several do.
-    """
-    newest_first = listing.manifests
-    wanted = wanted.strip()
-    if is_alias(wanted):
-        wanted = wanted.lower()
-    if not wanted:
-        raise LookupError("no backup was specified. Give an ID from list-backups, or latest")
-    if listing.primary_error and is_alias(wanted):
-        raise LookupError(
-            f"cannot tell which backup {wanted!r} refers to: {listing.primary_error}. Run "
-            "list-backups to see the backups on the secondary remote, and choose a backup by its "
-            "ID"
-        )
-    if not newest_first:
-        raise LookupError("there is no backup on the remote")
-    if wanted == "latest":
-        candidates = listing.own or newest_first
-        return select_sound(listing, candidates) if sound else candidates[0]
-    if wanted == "proven":
-        if listing.protected_backup is None:
-            raise LookupError("no backup has been verified yet. Run verify-backup")
-        return listing.protected_backup
-    found = [
-        m for m in newest_first if m.id.startswith(wanted) or m.id.rpartition("-")[2] == wanted
-    ]
-    if not found:
-        raise LookupError(f"there is no backup {wanted!r}. Run list-backups to see the IDs")
-    if len(found) > 1:
-        raise LookupError(f"{wanted!r} matches {len(found)} backups. Give the full backup ID")
-    return found[0]
-
-
-def select_sound(listing: Listing, candidates: Sequence[Manifest]) -> Manifest:
-    """Return the first of some backups that nothing casts doubt on.
-
-    Raises:
-        LookupError: there is none.
-    """
-    for each in candidates:
-        if not listing.doubt(each):
-            return each
-    raise LookupError(
-        f"no backup is known to be sound. The newest is {candidates[0].id}, but "
-        f"{listing.doubt(candidates[0])}. Nothing was changed. To use it anyway, give its ID as "
-        "backup-id"
-    )
 
 
 def build_listing(

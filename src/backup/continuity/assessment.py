@@ -25,9 +25,9 @@ from backup.catalog.listing import Listing
 from backup.catalog.write_access import Claimant
 from backup.continuity import forks, missing, reverted
 from backup.continuity.missing import Remembered
-from backup.pitr import archive, recovery_points
+from backup.pitr import archive, choice, recovery_points
 from backup.pitr.archive import Place, Segment
-from backup.pitr.recovery_points import RecoveryPoints
+from backup.pitr.recovery_points import RebuildPlan, RecoveryPoints
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Sequence
@@ -108,7 +108,13 @@ class Assessment(msgspec.Struct, frozen=True, dict=True):
     @functools.cached_property
     def newest(self) -> Manifest | None:
         """The newest sound backup among `current`."""
-        return next((m for m in self.current if not self.listing.doubt(m)), None)
+        plan = self.plan_newest(replay=False)
+        return plan.base if plan else None
+
+    def plan_newest(self, *, replay: bool = True) -> RebuildPlan | None:
+        """Return the plan for the running cluster's newest data. See `current`."""
+        wanted = choice.Newest(self.cluster_id, signed=self.stored.has_keys, replay=replay)
+        return None if self.mismatch else choice.find(self.points, wanted)
 
     def with_segments(self, segments: Sequence[Segment]) -> Assessment:
         """Return the assessment of the same listing together with its archive."""
@@ -131,15 +137,6 @@ class Assessment(msgspec.Struct, frozen=True, dict=True):
             return 0
         segments = self.points.timelines.get(self.cluster_id, ())
         return recovery_points.find_gap_end(segments, self.newest.revision)
-
-    @property
-    def archived_until(self) -> float:
-        """The Unix time up to which the archive continues the newest sound backup, or 0."""
-        if self.newest is None:
-            return 0.0
-        segments = self.points.timelines.get(self.cluster_id, ())
-        reach = recovery_points.find_reach(segments, self.newest.revision)
-        return max((each.ended for each in segments if each.last == reach), default=0.0)
 
     @property
     def owner_record(self) -> FolderOwner:

@@ -1,49 +1,16 @@
-"""Chooses the newest sound data in an assessment, and says what that passes over. No I/O."""
+"""Says what a plan for the newest data passes over. There is no I/O here."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from backup.catalog import listing as backup_listing
 from backup.catalog import write_access
-from backup.pitr import auth_history, recovery_points
-from backup.pitr.recovery_points import RebuildPlan
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from backup.catalog.manifest import Manifest
     from backup.continuity.assessment import Assessment
-
-
-def choose_backup(found: Assessment) -> Manifest:
-    """Return the newest sound backup. Unsigned ones count only if this application signed none.
-
-    Raises:
-        LookupError: no backup is sound.
-    """
-    listing = found.listing
-    return backup_listing.select_sound(listing, listing.signed or listing.own or listing.manifests)
-
-
-def plan_rebuild(found: Assessment, newest: Manifest, revision: int) -> RebuildPlan:
-    """Return the plan for a revision to which the archive continues the backup `newest`.
-
-    It starts from the last verified backup if that gives the same data, or else from `newest`.
-    """
-    segments = found.points.timelines.get(newest.cluster_id, [])
-    backups = found.points.trusted_backups(newest.cluster_id)
-    verified = [m for m in backups if m.verified_at and m.revision <= revision]
-    if verified and newest.verified_at is None:
-        base = verified[-1]
-        chain = recovery_points.segment_chain(segments, base.revision, revision)
-        # If the archive ends at `newest` or earlier, its last segment has not been checked.
-        complete = chain[-1].last >= revision > newest.revision if chain else False
-        same_users = auth_history.state_of(base) == auth_history.state_of(newest)
-        if same_users and (complete or base.revision == revision):
-            return RebuildPlan(revision, base, chain)
-    chain = recovery_points.segment_chain(segments, newest.revision, revision)
-    return RebuildPlan(revision, newest, chain)
 
 
 def list_passed_over(found: Assessment, base: Manifest, revision: int) -> Iterator[str]:

@@ -55,6 +55,14 @@ _NAME = re.compile(
 _PART = re.compile(r"[0-9a-f]{1,16}/[0-9a-z.-]{1,255}\.partial")  # rclone shortens long names
 
 
+class DamagedError(RemoteError):
+    """Some stored objects cannot be used. `objects` has backup IDs and the names of segments."""
+
+    def __init__(self, message: str, objects: Iterable[str]) -> None:
+        super().__init__(error_map.Kind.CORRUPT, message)
+        self.objects = frozenset(objects)
+
+
 class Place(enum.Enum):
     """The remotes on which a segment was found."""
 
@@ -104,6 +112,11 @@ class Segment(records.PartlyCompared, frozen=True):
     def file(self) -> str:
         """The file name, without the cluster's folder."""
         return self.name.rpartition("/")[2]
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether the segment only records that nothing changed."""
+        return self.last < self.first
 
     @property
     def sort_key(self) -> tuple[int, int, float]:
@@ -248,15 +261,14 @@ class Archive:
         `folder` must be private. Return the files in the order of `segments`.
 
         Raises:
-            RemoteError: a segment cannot be downloaded, or is damaged.
+            DamagedError: some segments are damaged.
+            RemoteError: the remote cannot be read.
         """
-        missing, refused = self._download(segments, folder)
-        if missing:
-            first = missing[0].first
-            last = missing[0].last
-            raise refused or RemoteError(
-                error_map.Kind.CORRUPT,
-                f"the archive segment with revisions {first} to {last} is damaged",
+        intact = set(self.download_intact(segments, folder))
+        if bad := [each for each in segments if each not in intact]:
+            raise DamagedError(
+                f"the archive segment with revisions {bad[0].first} to {bad[0].last} is damaged",
+                [each.name for each in bad],
             )
         return [folder / segment.file for segment in segments]
 
@@ -276,7 +288,8 @@ class Archive:
             missing = [
                 s for s, path in paths.items() if not (self.is_intact(s, path) and path.exists())
             ]
-        return tuple(segment for segment in segments if segment not in missing)
+        damaged = set(missing)
+        return tuple(segment for segment in segments if segment not in damaged)
 
     def _download(
         self, segments: Sequence[Segment], folder: pathlib.Path

@@ -25,10 +25,10 @@ from msgspec import structs
 from backup.catalog import manifest
 from backup.catalog.listing import Listing
 from backup.catalog.manifest import Manifest
-from backup.pitr import archive, auth_history
+from backup.pitr import archive, auth_history, segment_list
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Collection, Iterable, Iterator
 
 
 MAX_SEGMENTS = 120_000
@@ -47,11 +47,21 @@ class RecoveryPointError(LookupError):
 
 
 class RebuildPlan(msgspec.Struct, frozen=True):
-    """How to rebuild a revision. Without `segments`, `base` is truncated or used unchanged."""
+    """How to rebuild a revision. Without `segments`, `base` is truncated or used unchanged.
+
+    In a plan for the newest data, `ending` has the segments that end at `revision`, oldest first.
+    That includes the empty ones, which show for how long nothing changed.
+    """
 
     revision: int
     base: Manifest
     segments: tuple[archive.Segment, ...] = ()
+    ending: tuple[archive.Segment, ...] = ()
+
+    @property
+    def archived_until(self) -> float:
+        """The Unix time up to which the archive shows that the plan has every write, or 0."""
+        return self.ending[-1].ended if self.ending else 0.0
 
     @property
     def description(self) -> str:
@@ -91,6 +101,13 @@ class RecoveryPoints(msgspec.Struct, frozen=True, dict=True):
 
     listing: Listing
     segments: tuple[archive.Segment, ...] = ()
+
+    def without(self, objects: Collection[str]) -> RecoveryPoints:
+        """Return the points that remain without these backup IDs and names of segments."""
+        if not objects:
+            return self
+        segments = tuple(each for each in self.segments if each.name not in objects)
+        return RecoveryPoints(self.listing.without(objects), segments)
 
     @functools.cached_property
     def timelines(self) -> dict[int, list[archive.Segment]]:
@@ -458,30 +475,40 @@ def segment_chain(
 ) -> tuple[archive.Segment, ...]:
     """Return consecutive segments from a revision up to `until`, or up to the first gap.
 
-    `after` is the last revision that the caller already has. `segments` are of one cluster. If
-    they overlap, the one that reaches furthest is used.
+    `after` is the last revision that the caller already has. `segments` are of one cluster.
+
+    Segments that overlap may be of two histories (`lineage`). So the chain is built backwards from
+    the furthest segment, along the predecessors that the same archiver wrote. It changes to
+    another archiver's segment only where a predecessor is missing.
     """
-    found: list[archive.Segment] = []
-    reached = after
-    best = None
-    for segment in sorted(segments, key=lambda s: (s.first, s.last, s.name)):
-        if segment.first > reached + 1 and best is not None:
-            found.append(best)
-            reached = best.last
-            best = None
-        if segment.first > reached + 1 or reached >= until:
-            break
-        if segment.last > (best.last if best else reached):
-            best = segment
-    if best is not None and reached < until:
-        found.append(best)
-    return tuple(found)
+    reachable = _list_reachable(segments, after)
+    links = segment_list.link(reachable)
+    by_end = sorted((s for s in reachable if not s.is_empty), key=lambda s: s.last)
+    chain: list[archive.Segment] = []
+    needed = by_end[-1].last if by_end else after
+    while needed > after:
+        found = segment_list.skip_empty(links.get(chain[-1]), links) if chain else None
+        if found is None:
+            start = bisect.bisect_left(by_end, needed, key=lambda s: s.last)
+            found = next(by_end[i] for i in range(start, len(by_end)) if by_end[i].first <= needed)
+        while chain and chain[-1].last <= found.last:
+            chain.pop()
+        chain.append(found)
+        needed = found.first - 1
+    chain.reverse()
+    enough = bisect.bisect_left(chain, until, key=lambda s: s.last) + 1
+    return tuple(chain[:enough]) if until > after else ()
 
 
 def find_reach(segments: Iterable[archive.Segment], after: int) -> int:
     """Return the revision to which one cluster's segments continue the revision `after`."""
-    chain = segment_chain(segments, after, sys.maxsize)
-    return chain[-1].last if chain else after
+    return max((each.last for each in _list_reachable(segments, after)), default=after)
+
+
+def _list_reachable(segments: Iterable[archive.Segment], after: int) -> list[archive.Segment]:
+    """Return the segments that end after a revision, and that no gap separates from it."""
+    later = sorted((s for s in segments if s.last > after), key=lambda s: (s.sort_key, s.digest))
+    return _split_at_gaps(later)[0] if later and later[0].first <= after + 1 else []
 
 
 def find_gap_end(segments: Iterable[archive.Segment], after: int) -> int:

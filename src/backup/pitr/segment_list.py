@@ -17,7 +17,7 @@ import re
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable
+    from collections.abc import Collection, Iterable, Mapping
 
     from backup.pitr.archive import Segment
 
@@ -29,7 +29,7 @@ _MAX_LENGTH = 4000  # characters, which is about 250 runs; a record's field hold
 
 def encode(chosen: Collection[Segment], listed: Iterable[Segment]) -> str:
     """Return the list of some of the `listed` segments, or "" if it would be too long."""
-    previous = _link(listed)
+    previous = link(listed)
     left = set(chosen)
     runs = list[str]()
     for last in sorted(chosen, key=lambda each: each.sort_key, reverse=True):
@@ -37,7 +37,7 @@ def encode(chosen: Collection[Segment], listed: Iterable[Segment]) -> str:
             continue
         segment: Segment | None = last
         steps = count = 0
-        while segment and (segment in left or _is_empty(segment)):
+        while segment and (segment in left or segment.is_empty):
             steps += 1
             if segment in left:
                 count = steps
@@ -50,7 +50,7 @@ def encode(chosen: Collection[Segment], listed: Iterable[Segment]) -> str:
 
 def decode(text: str, listed: Collection[Segment]) -> tuple[Segment, ...] | None:
     """Return the segments in a list, oldest first. Return None if any of them is not `listed`."""
-    previous = _link(listed)
+    previous = link(listed)
     found = list["Segment"]()
     by_digest = {each.digest[:_DIGITS]: each for each in listed}
     for run in [] if text == EMPTY else text.split(" "):
@@ -65,10 +65,10 @@ def decode(text: str, listed: Collection[Segment]) -> tuple[Segment, ...] | None
     return tuple(sorted(found, key=lambda each: each.sort_key))
 
 
-def _link(segments: Iterable[Segment]) -> dict[Segment, Segment]:
+def link(segments: Iterable[Segment]) -> dict[Segment, Segment]:
     """Map each segment to the one that ended where it began, if there is exactly one."""
     # A segment that covers neither a revision nor any time would be linked to itself.
-    linkable = [each for each in segments if not _is_empty(each) or each.began < each.ended]
+    linkable = [each for each in segments if not each.is_empty or each.began < each.ended]
     ending: dict[tuple[int, float], list[Segment]] = collections.defaultdict(list)
     for each in linkable:
         ending[each.last, each.ended].append(each)
@@ -76,5 +76,8 @@ def _link(segments: Iterable[Segment]) -> dict[Segment, Segment]:
     return {each: found[0] for each, found in before.items() if len(found) == 1}
 
 
-def _is_empty(segment: Segment) -> bool:
-    return segment.last < segment.first
+def skip_empty(segment: Segment | None, links: Mapping[Segment, Segment]) -> Segment | None:
+    """Return a segment, or its nearest predecessor in `links` that has changes."""
+    while segment and segment.is_empty:
+        segment = links.get(segment)
+    return segment

@@ -23,7 +23,7 @@ from msgspec import structs
 import errors
 from backup.catalog.repository import Catalog
 from backup.catalog.signing import Keys
-from backup.pitr import archive, recovery_points
+from backup.pitr import archive, choice
 from backup.pitr.recovery_points import RecoveryPoints
 from backup.remote import error_map
 from backup.remote.error_map import RemoteError
@@ -149,22 +149,22 @@ def _find_end(
     if cluster_id in listing.reverted:
         raise errors.ArchiveError("it went back in time, so it does not continue the archive")
     found = RecoveryPoints(listing, recorded.list_segments(cluster_id))
-    signed = [m for m in found.trusted_backups(cluster_id) if m.id in listing.authentic]
-    if not signed:
+    plan = choice.find(found, choice.Newest(cluster_id, signed=True))
+    if plan is None:
         raise RemoteError(
             error_map.Kind.NOT_FOUND, f"the remote has no backup of cluster {cluster_id:x}"
         )
-    base = signed[-1]
-    chain = recovery_points.segment_chain(found.segments, base.revision, 1 << 63)
     # A segment that was being uploaded when its unit stopped may be incomplete.
-    for last in reversed(chain[-2:]):
-        if recorded.download_intact([last], folder):
-            records = segment.read(folder / last.file)
-            rows = (c.row for r in records for c in r.changes if c.revision == last.last)
-            until = max(s.ended for s in found.segments if s.last == last.last)
-            unrecorded = frozenset(leases.find_unrecorded(folder / last.file))
-            return _End(last.last, until, tuple(rows), unrecorded)
-    return _End(base.revision, listing.time_of(base))
+    damaged = set[str]()
+    while plan.segments and not recorded.download_intact(plan.segments[-1:], folder):
+        damaged.add(plan.segments[-1].name)
+        plan = choice.choose(found, choice.Newest(cluster_id, signed=True), damaged)
+    at = plan.archived_until or listing.time_of(plan.base)
+    if not plan.segments:
+        return _End(plan.revision, at)
+    path = folder / plan.segments[-1].file
+    rows = (c.row for r in segment.read(path) for c in r.changes if c.revision == plan.revision)
+    return _End(plan.revision, at, tuple(rows), frozenset(leases.find_unrecorded(path)))
 
 
 def _check_continues(file: bbolt.File, end: _End) -> None:

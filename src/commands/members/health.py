@@ -129,7 +129,7 @@ def _describe_backups(config: keeper_files.Config | None, cluster_id: int) -> di
     local = describe_local_snapshots(config, status, now) if config else ""
     if config and local and config.off:
         text = "Scheduled backups to the remote are off" if config.remote else _NO_REMOTE
-    archived = archiver_status.FILE.read().summary(now, status)
+    archived = archiver_status.FILE.read().summary(now, status) or current.archive_note
     found = {"backups": "; ".join(filter(None, (text, archived)))}
     return found | ({"local-snapshots": local} if local else {})
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 import background
 import errors
-from backup.pitr import recovery_points
+from backup.pitr import choice
 from values import juju_run
 
 if TYPE_CHECKING:
@@ -33,18 +33,11 @@ def compare(host: ActionHost, revision: int) -> str:
         task.wait(_TIMEOUT)
     if not found:
         return "The backups cannot be read now, so the charm cannot tell if they are newer"
-    if (newest := _newest_revision(found[0])) <= revision:
+    plan = choice.find(found[0], choice.Newest(signed=True))
+    if plan is None or plan.revision <= revision:
         return ""
     command = juju_run.command(host.application, "restore time=latest dry-run=true")
     return (
-        f"WARNING: the backups reach revision {newest}, but this disk's database ends at "
+        f"WARNING: the backups reach revision {plan.revision}, but this disk's database ends at "
         f"{revision}. A restore may lose fewer writes: run `{command}`"
     )
-
-
-def _newest_revision(points: RecoveryPoints) -> int:
-    """Return the revision to which the archive continues this application's newest backup."""
-    base = next((m for m in points.listing.signed if not points.listing.doubt(m)), None)
-    if base is None:
-        return 0
-    return recovery_points.find_reach(points.timelines.get(base.cluster_id, []), base.revision)

@@ -10,8 +10,8 @@ import msgspec
 from msgspec import structs
 
 from backup.admin import latest
-from backup.catalog import listing
 from backup.local.store import ID_PREFIX
+from backup.pitr import choice
 from cluster.model.generation import PointInTime, UnitSnapshot
 from commands.framework.action_base import ActionError, CharmInterface
 from commands.recovery import snapshot_checks
@@ -112,7 +112,7 @@ def _stored_source(charm: CharmInterface, node: Node, params: Mapping[str, Any])
         )
     space_checks.check_quota(node, source.detail.size)
     if isinstance(source.detail, UnitSnapshot):
-        chosen = listing.is_alias(str(params.get("backup-id") or params.get("time")))
+        chosen = choice.is_alias(params.get("backup-id") or params.get("time"))
         return _check_local(node, source, source.detail, explicit=not chosen)
     return source
 

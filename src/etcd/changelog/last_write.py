@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import collections
 import hashlib
+import math
 from typing import TYPE_CHECKING
 
 import errors
@@ -31,13 +32,13 @@ def read_snapshot(file: bbolt.File) -> LastWrite | None:
     return _from_row(row, deleted=len(name) > replay.ROW_KEY.size) if row else None
 
 
-def read_segment(path: pathlib.Path) -> LastWrite | None:
-    """Return a segment's last write, or None if it has none or its key is too long.
+def read_segment(path: pathlib.Path, until: float = math.inf) -> LastWrite | None:
+    """Return a segment's last write up to a revision, or None if it has none or a too long key.
 
     Raises:
         errors.ArchiveError: the segment is malformed.
     """
-    changes = (change for record in segment.read(path) for change in record.changes)
+    changes = (c for record in segment.read(path) for c in record.changes if c.revision <= until)
     for change in collections.deque(changes, maxlen=1):
         return _from_row(change.row, deleted=change.deleted)
     return None

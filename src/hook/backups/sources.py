@@ -10,10 +10,9 @@ from msgspec import structs
 import errors
 from backup import secondary
 from backup.admin import latest, operations, restore_target
-from backup.catalog import listing as backup_listing
 from backup.catalog.repository import Catalog
 from backup.continuity import assessment
-from backup.pitr import archive, auth_history
+from backup.pitr import archive, auth_history, choice
 from backup.remote.error_map import RemoteError
 from backup.restore import fetch, total_loss
 from cluster.analysis import recovery_source
@@ -58,7 +57,7 @@ class RestoreSources:
         backups = self._backups.build_operations()
         found, manifest = backups.find(wanted, cluster_name)
         self._check_readable(manifest)
-        explicit = not backup_listing.is_alias(wanted)
+        explicit = not choice.is_alias(wanted)
         left_out = latest.find_left_out(backups, found, manifest, cluster_name, explicit=explicit)
         if location := found.listing.local.get(manifest.id):
             return fetch.local_source_of(location, manifest), left_out

@@ -13,6 +13,7 @@ from backup.continuity import newest
 from backup.continuity.assessment import Stored, assess
 from backup.pitr import archive
 from backup.pitr.archive import Segment
+from backup.pitr.choice import Newest, choose
 from backup.verify import InconclusiveError, Verification
 from etcd.client.responses import LastWrite
 from support import memory_store
@@ -47,7 +48,7 @@ def test_namesake_is_offered_a_restore_or_a_new_folder(store):
     found = read(store)
     assert "dry-run=true" in found.denial and "cluster-name=here-8`" in found.denial
     assert not found.is_owner and not expired_revisions(found)
-    assert newest.choose_backup(found).revision == 1000
+    assert choose(found.points, Newest()).base.revision == 1000
 
 
 def test_owner_keeps_its_folder_through_a_recovery(store):
@@ -74,7 +75,7 @@ def test_namesake_that_release_1_2_let_in_spares_the_earlier_backups(store):
     memory_store.folder(store).write_owner(NEW.to_owner(8))
     found = read(store)
     assert not found.denial and expired_revisions(found) == [2]
-    (warning,) = newest.list_passed_over(found, newest.choose_backup(found), 3)
+    (warning,) = newest.list_passed_over(found, choose(found.points, Newest()).base, 3)
     assert "-r1000-" in warning
 
 
@@ -106,7 +107,7 @@ def test_copy_does_not_continue_a_refilled_remote_that_repeats_its_revisions(ref
     listings = (memory_store.folder(each, OLD_KEYS).read() for each in (first, second))
     found = assess(Stored("here", secondary.merge_listings(*listings), segments), OLD, 7)
     assert bool(found.forked) is forked is (copied not in found.points.segments)
-    assert newest.choose_backup(found).revision == refilled_at
+    assert choose(found.points, Newest()).base.revision == refilled_at
 
 
 @pytest.mark.parametrize(

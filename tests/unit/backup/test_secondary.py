@@ -6,13 +6,15 @@ import pytest
 
 from backup import schedule, secondary
 from backup.admin import output
-from backup.catalog import listing, pins
+from backup.admin.operations import select
+from backup.catalog import pins
 from backup.catalog.listing import Listing
 from backup.remote import error_map, selection
 from backup.remote.error_map import RemoteError
 from backup.remote.selection import Choice
 from backup.remote.settings import RemoteSettings
 from backup.secondary import ArchiveDiff
+from errors import BackupError
 from support import memory_store
 from support.any_record import replace
 from unit.backup.fixed_catalog import Folder
@@ -77,10 +79,10 @@ def test_selecting_a_copy_needs_its_id_while_primary_is_down():
     assert found.manifests == (one, two) and found.primary_error == "far cannot be reached"
     told = {each["copy"] for each in output.records(found)}
     assert told == {"yes"}, "backups on an unreachable remote must not be shown as lost"
-    assert listing.select(found, two.id) == two
+    assert select(found, two.id) == two
     for wanted in ("latest", "proven"):
-        with pytest.raises(LookupError, match="list-backups"):
-            listing.select(found, wanted)
+        with pytest.raises(BackupError, match="list-backups"):
+            select(found, wanted)
 
 
 def test_copies_on_secondary_are_used_when_primary_is_empty():

@@ -6,9 +6,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from backup.pitr import recovery_points
+from backup.catalog.listing import Listing
+from backup.pitr.recovery_points import RecoveryPoints
 from backup.remote.error_map import Kind, RemoteError
 from commands.recovery import newer_backups
+from unit.backup.pitr.sample_archive import base, segment
 
 RESTORE = "juju run etcd/leader restore time=latest dry-run=true"
 
@@ -27,13 +29,9 @@ def unreachable():
 @pytest.mark.parametrize(
     ("archived", "disk", "better"), [((), 9, True), ((), 10, False), ((20, 30), 25, True)]
 )
-def test_restore_is_advised_only_if_it_keeps_more(monkeypatch, archived, disk, better):
-    chain = [SimpleNamespace(last=last) for last in archived]
-    monkeypatch.setattr(recovery_points, "segment_chain", lambda segments, *_: segments)
-    listing = SimpleNamespace(
-        signed=[SimpleNamespace(cluster_id=7, revision=10)], doubt=lambda _: ""
-    )
-    points = SimpleNamespace(listing=listing, timelines={7: chain})
+def test_restore_is_advised_only_if_it_keeps_more(archived, disk, better):
+    listing = Listing(()).with_backup(base(10))
+    points = RecoveryPoints(listing, tuple(segment(last - 9, last) for last in archived))
     warning = newer_backups.compare(host(lambda: points), disk)
     assert bool(warning) == (RESTORE in warning) == better
 

@@ -33,16 +33,10 @@ def test_delete_is_rejected_in_a_foreign_folder(ours):
     assert folder.deleted == [folder.listing.manifests[0].id]
 
 
-def test_expired_backups_that_remain_are_reported_after_a_delay(ours):
+def test_store_is_not_blamed_for_backups_that_no_keeper_has_pruned(ours):
     commands, folder = ours
-    folder.listing = Listing((manifest(NOW - 60), manifest(NOW - 120)))
-    assert commands.recovery_points().listing.problems == ()
     folder.listing = Listing((manifest(NOW - 3600), manifest(NOW - 7200)))
-    assert (
-        "1 backups are older than backup-retention"
-        in commands.recovery_points().listing.problems[0]
-    )
-    assert commands.recovery_points("another").listing.problems == ()
+    assert commands.recovery_points().listing.problems == ()
 
 
 def test_listing_shows_which_backups_are_authentic(ours):

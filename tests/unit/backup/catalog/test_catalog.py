@@ -9,6 +9,7 @@ import hypothesis.strategies as st
 import pytest
 
 from backup import schedule
+from backup.admin.operations import select
 from backup.catalog import listing as backup_listing
 from backup.catalog import owner, repository
 from backup.catalog.listing import Listing
@@ -16,6 +17,7 @@ from backup.catalog.manifest import Manifest
 from backup.catalog.signing import Keys
 from backup.remote import error_map, lsjson
 from backup.remote.error_map import RemoteError
+from errors import BackupError
 from support import memory_store
 from support.any_record import replace
 from unit.backup.sample_manifests import (
@@ -160,7 +162,7 @@ def test_truncated_backup_is_not_listed(size, whole):
     before, one = manifest(NOW - 60, revision=6), manifest()
     there = [*entries(before), *entries(replace(one, stored_size=size))]
     listing = backup_listing.build_listing(there, texts(before, one), NOW)
-    assert backup_listing.select(listing, "latest") == (one if whole else before)
+    assert select(listing, "latest") == (one if whole else before)
 
 
 def test_misnamed_manifest_is_rejected():
@@ -186,26 +188,26 @@ def test_select_finds_the_named_backup():
     old = manifest(NOW - 60, verified_at=NOW)
     new = manifest(NOW)
     both = Listing((new, old))
-    assert backup_listing.select(both, "latest") == new
-    assert backup_listing.select(both, "proven") == old
-    assert [backup_listing.select(both, word) for word in ("Latest", " PROVEN")] == [new, old]
-    assert backup_listing.select(both, old.id) == old
-    assert backup_listing.select(both, old.id[:16]) == old
-    assert backup_listing.select(both, new.id[-6:]) == new
+    assert select(both, "latest") == new
+    assert select(both, "proven") == old
+    assert [select(both, word) for word in ("Latest", " PROVEN")] == [new, old]
+    assert select(both, old.id) == old
+    assert select(both, old.id[:16]) == old
+    assert select(both, new.id[-6:]) == new
 
 
 def test_select_rejects_an_empty_name():
     """This happens with `delete-backup backup-id=$ID` if the variable is empty."""
-    with pytest.raises(LookupError, match="list-backups"):
-        backup_listing.select(Listing((manifest(NOW), manifest(NOW - 60))), "")
+    with pytest.raises(BackupError, match="list-backups"):
+        select(Listing((manifest(NOW), manifest(NOW - 60))), "")
 
 
 @pytest.mark.parametrize("wanted", ["nothing", "2026", "proven"])
 def test_select_needs_exactly_one_match(wanted):
-    with pytest.raises(LookupError):
-        backup_listing.select(Listing((manifest(NOW), manifest(NOW - 60))), wanted)
-    with pytest.raises(LookupError, match="no backup on the remote"):
-        backup_listing.select(Listing(()), wanted)
+    with pytest.raises(BackupError):
+        select(Listing((manifest(NOW), manifest(NOW - 60))), wanted)
+    with pytest.raises(BackupError, match="no backup on the remote"):
+        select(Listing(()), wanted)
 
 
 def test_backup_folder_is_unique_per_application():
@@ -263,11 +265,9 @@ def test_only_signed_manifests_are_authentic():
         backup_listing.build_listing(entries(ours), signed_manifests(ours), NOW).authentic
         == frozenset()
     )
-    with pytest.raises(LookupError, match="verify-backup"):
-        backup_listing.select(listing.without({forged.id}), "proven")
-    assert backup_listing.select(listing, "proven").id == forged.id, (
-        "an operator may select an unsigned backup"
-    )
+    with pytest.raises(BackupError, match="verify-backup"):
+        select(listing.without({forged.id}), "proven")
+    assert select(listing, "proven").id == forged.id, "an operator may select an unsigned backup"
 
 
 def test_signed_verified_backup_is_preferred_to_newer_unsigned_backup():
@@ -277,7 +277,7 @@ def test_signed_verified_backup_is_preferred_to_newer_unsigned_backup():
         entries(ours, forged), signed_manifests(ours) | texts(forged), NOW, KEYS
     )
     assert listing.newest == forged
-    assert listing.newest_verified == ours == backup_listing.select(listing, "proven")
+    assert listing.newest_verified == ours == select(listing, "proven")
 
 
 def test_wrong_clock_is_reported_and_does_not_change_backup_order():
@@ -287,7 +287,7 @@ def test_wrong_clock_is_reported_and_does_not_change_backup_order():
         there = [lsjson.RemoteObject(e.name, e.size, modified) for e in entries(ahead)]
         there += entries(later)
         listing = backup_listing.build_listing(there, texts(ahead, later), NOW)
-        assert listing.newest == later == backup_listing.select(listing, "latest")
+        assert listing.newest == later == select(listing, "latest")
         assert [word in problem for problem in listing.problems] == [True]
         assert ahead.taken_by in listing.problems[0]
     there = [lsjson.RemoteObject(e.name, e.size, NOW - 3600) for e in entries(ahead)]

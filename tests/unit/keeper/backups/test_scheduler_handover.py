@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import threading
 import types
 
 import pytest
@@ -103,6 +104,17 @@ def test_health_shows_what_another_unit_has_just_stored(unit, monkeypatch):
     assert current.status.newest == newest.id
     assert unit.now - current.archived_until == pytest.approx(80, abs=0.01), "up to the gap"
     assert "at most" not in current.status.summary(unit.now + 1, unit.now)
+
+    # The archive may take far longer to list than the backups.
+    def list_slowly(*given, real=current_status.Archive.list_segments):
+        threading.Event().wait(0.4)
+        return real(*given)
+
+    monkeypatch.setattr(current_status, "_TIMEOUT", 0.3)
+    monkeypatch.setattr(current_status.Archive, "list_segments", list_slowly)
+    assert current_status.read(unit.config, outdated, 7, with_archive=True) == current
+    monkeypatch.setattr(current_status, "_ARCHIVE_TIMEOUT", 0.0)
+    assert current_status.read(unit.config, outdated, 7, with_archive=True).archive_note
 
 
 def test_status_is_readable_after_pruning(unit):

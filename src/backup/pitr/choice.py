@@ -1,0 +1,174 @@
+"""Chooses the backup and the segments that give the wanted data. There is no I/O here.
+
+`restore`, automatic recovery, a standby, `undelete` and `health` all ask `choose`, so they agree
+on what the newest data is. It sees only listings. A caller that then fails to download or replay
+an object adds it to `damaged`, and asks again.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import sys
+from typing import TYPE_CHECKING
+
+import msgspec
+from msgspec import structs
+
+from backup.pitr import auth_history, recovery_points
+from backup.pitr.auth_history import AuthTarget
+from backup.pitr.recovery_points import RebuildPlan, RecoveryPointError, RecoveryPoints
+
+if TYPE_CHECKING:
+    from collections.abc import Collection
+
+    from backup.catalog.listing import Listing
+    from backup.catalog.manifest import Manifest
+
+
+class Newest(msgspec.Struct, frozen=True):
+    """The newest sound data. Unsigned backups count only if this application has signed none.
+
+    Attributes:
+        cluster_id: the cluster whose data is wanted, or None for the newest cluster.
+        signed: never use an unsigned backup.
+        not_before: the lowest revision that the backup may have.
+        replay: include the archived changes after the newest backup.
+    """
+
+    cluster_id: int | None = None
+    signed: bool = False
+    not_before: int = 0
+    replay: bool = True
+
+
+class Named(msgspec.Struct, frozen=True):
+    """A backup as it is, without archived changes.
+
+    Attributes:
+        name: `latest`, `proven` (the newest verified backup), an ID, the start of an ID, or its
+            last six digits. An ID also selects a backup that is damaged or in doubt.
+        sound: `latest` passes over backups that are in doubt or unsigned, as `Newest` does.
+    """
+
+    name: str
+    sound: bool = True
+
+
+class Revision(msgspec.Struct, frozen=True):
+    """The data at one revision. For the attributes, see `RecoveryPoints.plan_rebuild`."""
+
+    revision: int
+    cluster_id: int | None = None
+    auth: AuthTarget | None = None
+
+
+Wanted = Newest | Named | Revision
+
+
+def is_alias(name: object) -> bool:
+    """Return whether a `backup-id` or a `time` leaves the choice of the data to the charm."""
+    return str(name).strip().lower() in ("latest", "proven")
+
+
+def choose(points: RecoveryPoints, wanted: Wanted, damaged: Collection[str] = ()) -> RebuildPlan:
+    """Return the plan for the wanted data.
+
+    `damaged` has the IDs of backups, and the names of segments, that the plan must not need.
+
+    Raises:
+        RecoveryPointError: there is no such plan. The message is for the operator.
+    """
+    if isinstance(wanted, Named):
+        backup = _select_named(points.listing, wanted, damaged)
+        return RebuildPlan(backup.revision, backup)
+    intact = points.without(damaged)
+    if isinstance(wanted, Revision):
+        return intact.plan_rebuild(wanted.revision, wanted.cluster_id, wanted.auth)
+    backups = _list_sound(points.listing, wanted, damaged)
+    if not wanted.replay:
+        return RebuildPlan(backups[0].revision, backups[0])
+    return _plan_newest(intact, backups)
+
+
+def find(
+    points: RecoveryPoints, wanted: Wanted, damaged: Collection[str] = ()
+) -> RebuildPlan | None:
+    """Return the result of `choose`, or None if there is no plan."""
+    with contextlib.suppress(RecoveryPointError):
+        return choose(points, wanted, damaged)
+    return None
+
+
+def _list_sound(listing: Listing, wanted: Newest, damaged: Collection[str]) -> list[Manifest]:
+    """Return the newest sound backup, followed by the earlier ones of the same cluster."""
+    trusted = listing.signed
+    if not trusted and not wanted.signed:
+        trusted = listing.own or listing.manifests
+    backups = [
+        each
+        for each in trusted
+        if wanted.cluster_id in (None, each.cluster_id) and each.revision >= wanted.not_before
+    ]
+    if not backups:
+        raise RecoveryPointError("there is no backup on the remote")
+    sound = [each for each in backups if not listing.doubt(each) and each.id not in damaged]
+    if not sound:
+        raise RecoveryPointError(
+            f"no backup is known to be sound. The newest is {backups[0].id}, but "
+            f"{listing.doubt(backups[0]) or 'it is damaged'}. To use it anyway, give its ID as "
+            "backup-id"
+        )
+    return [each for each in sound if each.cluster_id == sound[0].cluster_id]
+
+
+def _plan_newest(points: RecoveryPoints, backups: list[Manifest]) -> RebuildPlan:
+    """Return the plan that follows the archive as far as it continues the first of `backups`.
+
+    It starts from the last verified backup instead if that gives the same data.
+    """
+    newest = backups[0]
+    segments = points.timelines.get(newest.cluster_id, [])
+    chain = recovery_points.segment_chain(segments, newest.revision, sys.maxsize)
+    revision = chain[-1].last if chain else newest.revision
+    ending = sorted((s for s in segments if s.last == revision), key=lambda s: s.ended)
+    plan = RebuildPlan(revision, newest, chain, tuple(ending))
+
+    verified = next((each for each in backups if each.verified_at is not None), newest)
+    if verified is newest or auth_history.state_of(verified) != auth_history.state_of(newest):
+        return plan
+    longer = recovery_points.segment_chain(segments, verified.revision, revision)
+    if (longer[-1].last if longer else verified.revision) < revision:
+        return plan
+    return structs.replace(plan, base=verified, segments=longer)
+
+
+def _select_named(listing: Listing, wanted: Named, damaged: Collection[str]) -> Manifest:
+    name = wanted.name.strip()
+    if not name:
+        raise RecoveryPointError(
+            "no backup was specified. Give an ID from list-backups, or latest"
+        )
+    if listing.primary_error and is_alias(name):
+        raise RecoveryPointError(
+            f"cannot tell which backup {name!r} refers to: {listing.primary_error}. Run "
+            "list-backups to see the backups on the secondary remote, and choose a backup by its "
+            "ID"
+        )
+    if not listing.manifests:
+        raise RecoveryPointError("there is no backup on the remote")
+    if name.lower() == "latest" and wanted.sound:
+        return _list_sound(listing, Newest(), damaged)[0]
+    if name.lower() == "latest":
+        return (listing.own or listing.manifests)[0]
+    if name.lower() == "proven":
+        if (verified := listing.without(damaged).protected_backup) is None:
+            raise RecoveryPointError("no backup has been verified yet. Run verify-backup")
+        return verified
+    found = [
+        m for m in listing.manifests if m.id.startswith(name) or m.id.rpartition("-")[2] == name
+    ]
+    if not found:
+        raise RecoveryPointError(f"there is no backup {name!r}. Run list-backups to see the IDs")
+    if len(found) > 1:
+        raise RecoveryPointError(f"{name!r} matches {len(found)} backups. Give the full backup ID")
+    return found[0]
