@@ -6,6 +6,7 @@ each member sends a rate-limited snapshot, and this module computes the same has
 
 from __future__ import annotations
 
+import collections
 import concurrent.futures
 import contextlib
 import functools
@@ -19,11 +20,12 @@ from etcd.client import snapshot_pace, snapshot_stream
 from etcd.client.comparison import HashKV
 from etcd.storage import bbolt, outline
 from etcd.storage.outline import Outline
+from etcd.storage.snapshot_hash import SnapshotHasher
 from machine import waiting
 
 if TYPE_CHECKING:
     import pathlib
-    from collections.abc import Callable, Generator, Sequence
+    from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 
     from cluster.model.view import Member
     from etcd.client.api import Client
@@ -75,7 +77,7 @@ def hash_copies(
     pass the revision while one member waits for another.
 
     The hash is None if the pages of the member's database are damaged. A member is left out if it
-    could not be copied, or has compacted the revision.
+    could not be copied intact, or has compacted the revision.
     """
     timeout = estimate_timeout(members)
     rate = staged.rate if staged else READ_RATE
@@ -123,9 +125,34 @@ def _copy(client: Client, endpoint: str, timeout: float, rate: float) -> Outline
         client.transport.channel(endpoint) as channel,
         contextlib.closing(snapshot_stream.read(channel, timeout, pacer.advance)) as stream,
     ):
-        return Outline(stream, kv_hash.summarize_page)
+        return _read_checked(stream)
 
 
 def _read_file(path: pathlib.Path) -> Outline:
     with path.open("rb") as file:
-        return Outline(iter(lambda: file.read(_CHUNK), b""), kv_hash.summarize_page)
+        return _read_checked(iter(lambda: file.read(_CHUNK), b""))
+
+
+def _read_checked(stream: Iterable[bytes | memoryview]) -> Outline:
+    """Return the outline of a snapshot.
+
+    Raises:
+        errors.BadHashError: the copy was damaged after the member sent it, so it says nothing
+            about the member's data.
+        bbolt.FormatError: the member's database is damaged.
+    """
+
+    def read() -> Iterator[bytes | memoryview]:
+        hasher = SnapshotHasher()
+        for piece in stream:
+            hasher.update(piece)
+            yield piece
+        if not hasher.trailer_matches:
+            raise errors.BadHashError("the copy of its database does not match its own hash")
+
+    pieces = read()
+    try:
+        return Outline(pieces, kv_hash.summarize_page)
+    except bbolt.FormatError:
+        collections.deque(pieces, maxlen=0)  # The hash comes last.
+        raise

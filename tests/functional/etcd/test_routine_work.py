@@ -77,6 +77,17 @@ def test_hash_of_a_copy_equals_that_of_etcd(cluster):
     assert copy_hashes.hash_copies(client, [member], 2)[0] == {}
 
 
+def test_copy_that_was_damaged_after_it_was_sent_has_no_vote(cluster):
+    client = cluster.bootstrap(1).client(timeout=30)
+    client.put("kept", "sound value")
+    path = client.snapshot(cluster.folder / "db").path
+    staged, url = copy_hashes.Staged(path, 10.0), cluster.nodes[0].client_url
+    assert consistency.check_member(client, url, staged=staged).fault is Fault.NONE
+    path.write_bytes(path.read_bytes().replace(b"sound value", b"other value"))
+    verdict = consistency.check_member(client, url, staged=staged)
+    assert (verdict.fault, verdict.hash) == (None, None) and "its own hash" in verdict.problem
+
+
 @pytest.mark.slow
 def test_backup_is_compared_after_a_later_compaction(cluster):
     client = cluster.bootstrap(1).client(timeout=30)
