@@ -791,8 +791,8 @@ undelete:
   x-help: |
     Restore deleted keys, selected by prefix, namespace or include, as they were just before their
     most recent deletion. With time or revision, restore all that were deleted since. Existing keys
-    are never overwritten, and keys whose lease has expired are skipped. To undo overwritten values,
-    use restore.
+    are never overwritten. Locks, elections and keys whose lease has expired are skipped. To undo
+    overwritten values, use restore.
   params:
     time:
       type: [string, number]
@@ -807,6 +807,11 @@ undelete:
       minimum: 1
       description: |
         The point in time as an etcd revision, instead of time.
+    until:
+      type: integer
+      minimum: 1
+      description: |
+        Undo only the changes up to this revision. The command in a preview sets it.
     prefix:
       type: string
       description: Restore only keys with this prefix.
@@ -820,8 +825,8 @@ undelete:
       items: {type: string}
       description: |
         Restore only keys that match one of these comma-separated shell patterns, such as
-        /registry/secrets/*. A * also matches slashes. Kubernetes events and leader-election leases
-        are skipped, unless prefix or a pattern names their path, such as /registry/events/.
+        /registry/secrets/*. A * also matches slashes. Kubernetes events are skipped, unless prefix
+        or a pattern names their path, /registry/events/.
     exclude:
       type: [string, array]
       items: {type: string}

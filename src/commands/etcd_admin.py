@@ -7,7 +7,6 @@ import contextlib
 import json
 import os
 import pathlib
-import shlex
 import sys
 from typing import TYPE_CHECKING, Any
 
@@ -19,7 +18,6 @@ from cluster.model import generation
 from commands.backups import (
     create_backup,
     snapshot,
-    undelete,
 )
 from commands.diagnostics import report
 from commands.framework import admin_host, parameters, progress_bar, registry
@@ -57,8 +55,8 @@ _INTERRUPTED = 130  # the shell's exit code for Ctrl-C
 _SHARED = (
     "alarm-disarm", "alarm-list", "defrag", "delete-backup", "diff-backup", "endpoint-status",
     "endpoints", "health", "history", "list-backups", "member-list", "member-remove",
-    "move-leader", "pin-backup", "preview", "snapshot", "unpin-backup", "usage",
-    "verify-backup",
+    "move-leader", "pin-backup", "preview", "snapshot", "undelete", "unpin-backup",
+    "usage", "verify-backup",
 )  # fmt: skip
 """The actions that their own modules register as commands. This module defines the others."""
 _ALIASES = {
@@ -131,27 +129,6 @@ def _backup_create(host: AdminHost, force: bool, **params: Any) -> CommandResult
     """Take a backup now."""
     del force  # Any unit may take a backup.
     return create_backup.create_backup(host, **params)
-
-
-@registry.command("undelete", "undelete PREFIX")
-def _undelete(host: AdminHost, time: str = "", **params: Any) -> CommandResult:
-    """Restore the most recently deleted keys, or all since a point in time.
-
-    Without `--confirm`, the keys are only listed. The output then includes the command that
-    restores exactly those keys.
-    """
-    request = undelete.UndeleteRequest(time_text=time, **params)
-    result = undelete.run(undelete.site_of(host), request)
-    if request.confirm:
-        return result
-    selected = request.selection_params()
-    output = ["undelete", *filter(None, [selected.pop("prefix", "")])]
-    output += [f"--{name}={value}" for name, value in selected.items()]
-    output += ["--revision", result.results["revision"], "--confirm"]
-    command = shlex.join(("sudo", "etcd-admin", *output))
-    return CommandResult(
-        f"{result.text}. To restore the keys, run `{command}`", {**result.data, "run": command}
-    )
 
 
 @registry.command("", "open")

@@ -14,6 +14,8 @@ from ops import testing
 
 import errors
 from backup import create
+from backup.admin.undelete.planner import PlanFindings
+from backup.admin.undelete.procedure import UndeleteOutcome
 from backup.restore import firewall
 from cluster.model import generation
 from cluster.model.generation import Generation, InitialMember, RemoteBackup
@@ -22,7 +24,6 @@ from cluster.model.view import Alarm, Disk, DiskFacts, Member, Service, Unit
 from commands import etcd_admin
 from commands.backups import undelete
 from commands.framework import action_base
-from commands.members import member_list
 from commands.recovery import recover_preview, restore_source
 from etcd.admin import compact_defrag
 from etcd.admin.compact_defrag import DefragResult
@@ -111,8 +112,8 @@ def test_undelete_command_keeps_the_prefix(
     context: testing.Context, monkeypatch: pytest.MonkeyPatch, prefix: str
 ):
     """`juju run` parses values as YAML, which could shorten the prefix and restore more keys."""
-    answer = member_list.CommandResult("", {}, {"revision": "5"})
-    monkeypatch.setattr(undelete, "run", lambda *_, **__: answer)
+    outcome = UndeleteOutcome(5, 0, 1, [], {}, {}, PlanFindings(existed=1))
+    monkeypatch.setattr(undelete.procedure, "undelete", lambda *_, **__: outcome)
     given = {"prefix": prefix, "revision": 5, "confirm": False}
     context.run(context.on.action("undelete", params=given), state())
     assert context.action_results is not None

@@ -90,7 +90,7 @@ TASKS = {
     "data-watchdog": TaskModes("Notices diverged data.", *_WITH_MEMBER),
     "auth-watch": TaskModes("Notices that authentication was enabled or disabled.", *_WITH_MEMBER),
     "size-recorder": TaskModes(
-        "Measures the database for the forecast of `usage`.", *_WITH_MEMBER
+        "Records the size and the revision, for `usage` and `undelete`.", *_WITH_MEMBER
     ),
     "disk-watch": TaskModes("Names a slow disk in the status.", *_WITH_MEMBER),
     "crash-watch": TaskModes("Records the crashes of etcd.", *_WITH_MEMBER),

@@ -2,17 +2,22 @@
 
 from __future__ import annotations
 
+import functools
 import itertools
+import shlex
 from typing import TYPE_CHECKING, Any
 
 import msgspec
+from msgspec import structs
 
 from backup.admin.undelete import procedure
 from backup.admin.undelete.plan import SkipReason
-from backup.admin.undelete.planner import PlanFindings, Terminating
+from backup.admin.undelete.planner import PlanFindings
 from backup.admin.undelete.procedure import Site, UndeleteOutcome
+from backup.admin.undelete.search import Deletion
 from backup.admin.undelete.selection import Selection
 from backup.catalog import manifest
+from cluster.model import generation
 from commands.framework import registry
 from commands.framework.host import Host
 from commands.framework.result import CommandResult
@@ -22,9 +27,7 @@ from values import juju_run
 from values.action_params import format_params
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
-
-    from commands.framework.action_base import ActionHost
+    from collections.abc import Callable, Iterator, Sequence
 
 _LIST_BYTES = 12_000  # limit for each list of skipped keys; a Juju result holds about 128 KiB
 _MAX_KEY_LENGTH = 500  # characters of a key in a table
@@ -33,22 +36,12 @@ _MAX_OBJECTS = 20  # the most Services or cluster-scoped objects that one warnin
 _EXPLANATIONS = {
     SkipReason.EXISTS: "with another value now",
     SkipReason.LEASE_EXPIRED: "whose lease has expired",
+    SkipReason.LOCK: "of locks or elections",
     SkipReason.EXCLUDED: "matching an exclude pattern",
     SkipReason.TRANSIENT: "of Kubernetes events or leader elections",
     SkipReason.TERMINATING: "that Kubernetes would delete again",
     SkipReason.TOO_LARGE: "too large to write. Raise the option max-request-bytes, and try again",
 }
-
-
-@registry.action("undelete")
-def _undelete(host: ActionHost, time: str = "", **params: Any) -> dict[str, Any]:
-    request = UndeleteRequest(time_text=time, **params)
-    results = run(site_of(host), request).as_results()
-    if not request.confirm:
-        selection = " ".join(format_params(request.selection_params()))
-        action = f"undelete revision={results['revision']} {selection} confirm=true"
-        results["run"] = juju_run.command(host.node.unit, action)
-    return results
 
 
 class UndeleteRequest(msgspec.Struct, frozen=True):
@@ -60,6 +53,7 @@ class UndeleteRequest(msgspec.Struct, frozen=True):
     exclude: Sequence[str] = ()
     revision: int = 0
     time_text: str = ""
+    until: int = 0
     save_to: str = ""
     confirm: bool = False
 
@@ -71,12 +65,11 @@ class UndeleteRequest(msgspec.Struct, frozen=True):
         """
         return Selection.parse(self.prefix, self.namespace, self.include, self.exclude)
 
-    def selection_params(self) -> dict[str, str]:
-        """Return the non-empty parameters that select keys, such as `prefix`.
-
-        They are repeated in the command that the output suggests to the operator.
-        """
+    def to_params(self) -> dict[str, str | int]:
+        """Return the parameters that select keys and revisions, for a command in the output."""
         params = {
+            "revision": self.revision,
+            "until": self.until,
             "prefix": self.prefix,
             "namespace": self.namespace,
             "include": ",".join(self.include),
@@ -85,12 +78,40 @@ class UndeleteRequest(msgspec.Struct, frozen=True):
         return {name: value for name, value in params.items() if value}
 
 
-def site_of(host: Host) -> Site:
-    """Return the cluster and the backups that the command works on."""
-    return Site(host.client, host.backups, host.root.path / "backup", host.config.quota)
+@registry.shared("undelete", "undelete PREFIX")
+def _undelete(host: Host, time: str = "", **params: Any) -> CommandResult:
+    """Restore the most recently deleted keys, or all since a point in time."""
+    site = Site(host.client, host.backups, host.root.path / "backup", host.config.quota)
+    in_juju = functools.partial(format_action, generation.unit_name(host.config.member))
+    request = UndeleteRequest(time_text=time, **params)
+    return run(site, request, in_juju if host.in_action else format_admin_command)
 
 
-def run(site: Site, request: UndeleteRequest) -> CommandResult:
+def format_action(unit: str, request: UndeleteRequest) -> str:
+    """Return the `juju run` command for a request."""
+    params = " ".join(format_params(request.to_params()))
+    action = f"undelete {params} confirm=true" if request.confirm else f"undelete {params}"
+    return juju_run.command(unit, action)
+
+
+def format_admin_command(request: UndeleteRequest) -> str:
+    """Return the `etcd-admin` command for a request."""
+    params = request.to_params()
+    params.pop("prefix", "")
+    words = [f"--{name}={value}" for name, value in params.items()]
+    words += ["--confirm"] * request.confirm
+    if request.prefix.startswith("-"):
+        words += ["--", request.prefix]
+    elif request.prefix:
+        words.insert(0, request.prefix)
+    return shlex.join(("sudo", "etcd-admin", "undelete", *words))
+
+
+def run(
+    site: Site,
+    request: UndeleteRequest,
+    format_command: Callable[[UndeleteRequest], str] = format_admin_command,
+) -> CommandResult:
     """Restore deleted keys, or only list them without `confirm`.
 
     The errors are those of `procedure.undelete`.
@@ -101,6 +122,7 @@ def run(site: Site, request: UndeleteRequest) -> CommandResult:
         selection,
         request.revision,
         request.time_text,
+        until=request.until,
         confirm=request.confirm,
         save_to=request.save_to,
     )
@@ -110,14 +132,37 @@ def run(site: Site, request: UndeleteRequest) -> CommandResult:
         for reason, found in outcome.first_skipped.items()
         for key in _first_that_fit(found)
     ]
-    message = _summary(outcome, request, truncated=len(skipped) < sum(outcome.skipped.values()))
-    results = {"message": message, "revision": str(outcome.revision)}
-    if warning := ". ".join(_warnings(outcome, selection)):
-        results["warning"] = warning
-    if better := _better_revision(_first_deletion(outcome.findings, selection)):
-        results["better-revision"] = str(better)
+
+    def command(revision: int, until: int, *, confirm: bool = False) -> str:
+        # Name revisions, because an age such as 10m would mean a later point by then.
+        return format_command(
+            structs.replace(request, revision=revision, until=until, confirm=confirm)
+        )
+
+    results = {"revision": str(outcome.revision)}
+    warnings = list(_warnings(outcome, selection))
+    lines = list(
+        _summary(outcome, request, truncated=len(skipped) < sum(outcome.skipped.values()))
+    )
+    if not request.confirm:
+        results["run"] = command(outcome.revision, outcome.until, confirm=True)
+        lines.append(
+            f"Nothing was changed yet. To continue, run `{results['run']}`"
+            if outcome.restored
+            else "Nothing was changed."
+        )
+    results["message"] = "\n".join([*(f"Warning: {each}." for each in warnings), *lines])
+    if warnings:
+        results["warning"] = ". ".join(warnings)
+    if (first := outcome.findings.first_deletion(selection.root)) and first.began:
+        results["better-revision"] = str(first.began - 1)
+    earlier = [
+        (_describe(each), command(each.deletes.first - 1, each.deletes.last))
+        for each in (outcome.found.earlier if outcome.found else ())
+    ]
     data: dict[str, Any] = {
         **results,
+        "earlier": [{"deletion": text, "preview": preview} for text, preview in earlier],
         "keys": keys,
         "restored": outcome.restored,
         "conflicts": [
@@ -132,40 +177,53 @@ def run(site: Site, request: UndeleteRequest) -> CommandResult:
     results["restored"] = str(outcome.restored)
     if skipped:
         results["skipped"] = "\n".join(f"{reason}: {_shorten(key)}" for key, reason in skipped)
+    if earlier:
+        results["earlier"] = "\n".join(
+            f"{text}. Preview:\n  {preview}" for text, preview in earlier
+        )
     parts = (
+        *(f"Warning: {each}." for each in warnings),
         results["keys"],
         f"Skipped:\n{results['skipped']}" if skipped else "",
-        warning and f"Warning: {warning}",
-        message,
+        f"Earlier deletions:\n{results['earlier']}" if earlier else "",
+        *lines,
     )
     return CommandResult("\n".join(part for part in parts if part), data, results)
 
 
-def _summary(outcome: UndeleteOutcome, request: UndeleteRequest, *, truncated: bool) -> str:
+def _summary(
+    outcome: UndeleteOutcome, request: UndeleteRequest, *, truncated: bool
+) -> Iterator[str]:
+    """Yield the lines that say what was restored and what was not."""
     keys = "1 deleted key" if outcome.restored == 1 else f"{outcome.restored} deleted keys"
     verb = ("was" if outcome.restored == 1 else "were") if request.confirm else "would be"
-    sentences = [f"{keys} {verb} restored from revision {outcome.revision}"]
-    if outcome.found and (deletes := outcome.found.deletes):
-        sentences[0] += ", the last revision before the most recent deletion"
-        if deletes.first < deletes.last:
-            sentences.append(f"That deletion spans revisions {deletes.first} to {deletes.last}")
+    yield f"{keys} {verb} restored from revision {outcome.revision}."
+    if outcome.found and (latest := outcome.found.latest):
+        when = f", at {manifest.format_time(latest.at)}" if latest.at else ""
+        yield f"That is just before the most recent deletion{when}."
+        if outcome.found.earlier:
+            yield "Earlier deletions are listed, but not included."
     elif request.namespace and not request.revision and not request.time_text:
-        sentences[0] += ", the last revision before the deletion of the namespace began"
+        yield "That is just before the deletion of the namespace began."
     if outcome.findings.existed and not outcome.restored and not outcome.skipped:
-        sentences.append("All selected keys exist now, with the same values")
+        yield "No selected key is missing."
     elif outcome.backup:
-        sentences.append(f"The keys come from backup {outcome.backup}")
-    sentences += [
-        f"Skipped {_count_keys(count)} {_EXPLANATIONS[reason]}"
-        for reason, count in outcome.skipped.items()
-    ]
+        yield f"The keys come from backup {outcome.backup}."
+    for reason, count in outcome.skipped.items():
+        yield f"Skipped {_count_keys(count)} {_EXPLANATIONS[reason]}."
     if request.save_to:
-        sentences.append(f"The full list is in {request.save_to}")
-    elif truncated:
-        sentences.append("Not all skipped keys are shown. Use save-to for the full list")
-    if not request.confirm:
-        sentences.append("Nothing was changed yet")
-    return ". ".join(sentences)
+        yield f"The full list is in {request.save_to}."
+    elif truncated or outcome.restored > len(outcome.first_keys):
+        yield "Not all keys are shown. Use save-to for the full list."
+
+
+def _describe(deletion: Deletion) -> str:
+    deletes = deletion.deletes
+    keys = _shorten(_decode(deletes.example))
+    if deletes.keys > 1:
+        keys += f" and {deletes.keys - 1} more"
+    when = manifest.format_time(deletion.at) if deletion.at else f"revision {deletes.first}"
+    return f"{keys}, deleted at {when}"
 
 
 def _warnings(outcome: UndeleteOutcome, selection: Selection) -> Iterator[str]:
@@ -176,9 +234,9 @@ def _warnings(outcome: UndeleteOutcome, selection: Selection) -> Iterator[str]:
             f"No selected key existed at revision {outcome.revision}. Check the selection, or "
             "choose an earlier point in time"
         )
-    if first := _first_deletion(findings, selection):
+    if first := findings.first_deletion(selection.root):
         if first.began:
-            better = f"revision {_better_revision(first)}"
+            better = f"revision {first.began - 1}"
         else:
             better = f"the time {manifest.format_time(first.requested_at - 1)}"
         yield (
@@ -213,11 +271,11 @@ def _search_warnings(outcome: UndeleteOutcome) -> Iterator[str]:
             "are missing, and keys that were deleted on purpose since then come back too"
         )
     yield from outcome.found.warnings
-    if earlier := outcome.found.earlier:
-        when = "After you have restored the keys above, preview" if outcome.restored else "Preview"
+    if key := outcome.found.expired:
         yield (
-            f"An earlier deletion of {_count_keys(earlier.keys)} is not included. {when} "
-            f"revision={earlier.first - 1} if you want to undo it"
+            f"{_shorten(_decode(key))} vanished after this deletion, and cannot be restored "
+            "because its lease has expired. If that is the key you lost, its client must write it "
+            "again"
         )
 
 
@@ -248,24 +306,6 @@ def _side_effect_warnings(findings: PlanFindings) -> Iterator[str]:
 def _join(names: Sequence[str]) -> str:
     more = f" and {len(names) - _MAX_OBJECTS} more" if len(names) > _MAX_OBJECTS else ""
     return ", ".join(map(_shorten, names[:_MAX_OBJECTS])) + more
-
-
-def _first_deletion(findings: PlanFindings, selection: Selection) -> Terminating | None:
-    """Return the terminating Kubernetes object to name in a warning, or None if there is none.
-
-    Namespaces are preferred. After that, the object whose deletion began earliest is chosen.
-    """
-
-    def rank(each: Terminating) -> tuple[bool, int, int]:
-        is_namespace = each.key.startswith(selection.root + b"namespaces/")
-        return not is_namespace, each.began, each.requested_at
-
-    return min(findings.terminating, key=rank, default=None)
-
-
-def _better_revision(first: Terminating | None) -> int:
-    """Return the revision just before Kubernetes began to delete `first`, or 0 if unknown."""
-    return first.began - 1 if first and first.began else 0
 
 
 def _first_that_fit(keys: Sequence[bytes]) -> list[str]:

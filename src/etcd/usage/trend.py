@@ -1,7 +1,8 @@
-"""Record the size of the database over the last day, and estimate its growth from that.
+"""Record the size and the revision of the database over the last day, and estimate its growth.
 
 A sample of a few seconds reveals a runaway client at once, but it misses nightly jobs and
-compactions by clients. The keeper therefore also records the bytes in use every ten minutes.
+compactions by clients. The keeper therefore also records the bytes in use every minute. It
+records the revision with them, because etcd does not know when a revision was written.
 """
 
 from __future__ import annotations
@@ -9,6 +10,7 @@ from __future__ import annotations
 import contextlib
 import pathlib
 import statistics
+from typing import NamedTuple
 
 import msgspec
 
@@ -18,12 +20,13 @@ from machine.state_file import StateFile
 FILE = StateFile(
     state_file.KEEPER_DIR / "sizes",
     state_file.TEXT,
-    about="One line for each measurement of the database: the Unix time, the cluster ID and the "
-    "bytes in use.",
-    if_lost="Growth is not forecast until there are enough new measurements.",
+    about="One line for each measurement of the database: the Unix time, the cluster ID, the "
+    "bytes in use and the revision.",
+    if_lost="Growth is not forecast until there are enough new measurements. Without the "
+    "archive, `undelete` and `usage` cannot relate earlier revisions to times.",
     default="",
 )
-INTERVAL = 600.0  # seconds between measurements
+INTERVAL = 60.0  # seconds between measurements
 _PERIOD = 86400  # seconds for which measurements are kept
 _MIN_PERIOD = 3600  # seconds of measurements that a trend needs
 
@@ -35,16 +38,34 @@ class Trend(msgspec.Struct, frozen=True):
     seconds: float
 
 
-def record(cluster_id: int, in_use: int, now: float, path: pathlib.Path = FILE.path) -> None:
-    """Record how many bytes of the database are in use at the time `now`.
+class _Measurement(NamedTuple):
+    """One line of the file. A revision of 0 is unknown."""
+
+    at: int
+    cluster_id: int
+    in_use: int
+    revision: int = 0
+
+
+def record(
+    cluster_id: int, in_use: int, now: float, path: pathlib.Path = FILE.path, *, revision: int = 0
+) -> None:
+    """Record how many bytes of the database are in use at the time `now`, and its revision.
 
     Earlier measurements are dropped if they are too old or were taken before a restore.
 
     Raises:
         OSError: the file cannot be written.
     """
-    sizes = [*_read(cluster_id, now, path), (int(now), in_use)]
-    FILE.at(path).write("".join(f"{at} {cluster_id} {size}\n" for at, size in sizes))
+    lines = [*_read(cluster_id, now, path), _Measurement(int(now), cluster_id, in_use, revision)]
+    FILE.at(path).write("".join(" ".join(map(str, line)) + "\n" for line in lines))
+
+
+def read_revisions(cluster_id: int, now: float, path: pathlib.Path) -> list[tuple[int, float]]:
+    """Return the recorded revisions, each with the Unix time at which it was read, in order."""
+    return sorted(
+        (each.revision, each.at) for each in _read(cluster_id, now, path) if each.revision
+    )
 
 
 def estimate(cluster_id: int, now: float, path: pathlib.Path = FILE.path) -> Trend | None:
@@ -53,20 +74,22 @@ def estimate(cluster_id: int, now: float, path: pathlib.Path = FILE.path) -> Tre
     Return None if the measurements span less than `_MIN_PERIOD` seconds.
     """
     sizes = _read(cluster_id, now, path)
-    if not sizes or (seconds := sizes[-1][0] - sizes[0][0]) < _MIN_PERIOD:
+    if not sizes or (seconds := sizes[-1].at - sizes[0].at) < _MIN_PERIOD:
         return None
-    times = [at - sizes[0][0] for at, _ in sizes]
-    amounts = [size for _, size in sizes]
+    times = [each.at - sizes[0].at for each in sizes]
+    amounts = [each.in_use for each in sizes]
     return Trend(statistics.linear_regression(times, amounts).slope, seconds)
 
 
-def _read(cluster_id: int, now: float, path: pathlib.Path) -> list[tuple[int, int]]:
-    """Return the time and the size of each recent measurement, or [] if the file is damaged."""
-    with contextlib.suppress(ValueError):
-        lines = [map(int, line.split()) for line in FILE.at(path).read().splitlines()]
+def _read(cluster_id: int, now: float, path: pathlib.Path) -> list[_Measurement]:
+    """Return the recent measurements of a cluster, or [] if the file is damaged."""
+    with contextlib.suppress(ValueError, TypeError):
+        lines = [
+            _Measurement(*map(int, line.split())) for line in FILE.at(path).read().splitlines()
+        ]
         return [
-            (at, size)
-            for at, cluster, size in lines
-            if cluster == cluster_id and now - _PERIOD <= at <= now
+            each
+            for each in lines
+            if each.cluster_id == cluster_id and now - _PERIOD <= each.at <= now
         ]
     return []

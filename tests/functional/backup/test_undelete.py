@@ -252,6 +252,27 @@ def test_terminating_object_is_restored_from_earlier_revision_or_skipped(cluster
         assert done["better-revision"] == str(intact)
 
 
+def test_search_goes_back_to_where_kubernetes_began_a_deletion(cluster):
+    client, namespace = cluster.client, "/registry/namespaces/shop"
+    client.put(namespace, kubernetes_object("ns"))
+    client.put("/registry/configmaps/shop/a", kubernetes_object("a"))
+    expected = cluster.values()
+    client.put(namespace, kubernetes_object("ns", deleting=True))
+    client.delete("/registry/configmaps/shop/a")
+    client.put(namespace, kubernetes_object("ns", deleting=True))
+    client.delete(namespace)
+    assert "warning" not in cluster.undelete("/registry/", confirm=True)
+    assert cluster.values() == expected
+
+
+@pytest.mark.parametrize("distance", [-1, 1000])
+def test_until_outside_the_history_is_rejected(cluster, distance):
+    cluster.fill(1)
+    before = cluster.delete_all()
+    with pytest.raises(BackupError, match="until is"):
+        cluster.undelete(revision=before, until=before + distance, confirm=True)
+
+
 @pytest.mark.parametrize(
     "configured", [{"max_txn_ops": 5, "max_request_bytes": 64 << 10}], indirect=True
 )

@@ -3,6 +3,11 @@
 from __future__ import annotations
 
 import random
+import select
+import shlex
+import signal
+import subprocess
+import time
 
 import archive_site
 import pytest
@@ -16,6 +21,8 @@ from commands.backups import undelete
 from errors import BackupError
 from etcd import proto
 from etcd.client import bulk
+from etcd.server import service
+from etcd.usage import trend
 from support.any_record import replace
 
 
@@ -32,7 +39,22 @@ class Cluster:
 
     def undelete(self, prefix="/app/", **parameters):
         site = Site(self.site.member.client, lambda: self.backups, self.site.folder / "work")
+        site = replace(site, trend_file=self.site.folder / "sizes")
         return undelete.run(site, undelete.UndeleteRequest(prefix, **parameters)).data
+
+    def follow(self, command):
+        """Run an `etcd-admin` command from the output."""
+        _, _, _, prefix, *flags = shlex.split(command)
+        given = (flag.removeprefix("--").partition("=") for flag in flags)
+        return self.undelete(
+            prefix, **{name: int(value) if value else True for name, _, value in given}
+        )
+
+    def start_etcdctl(self, *words):
+        tls = self.site.member.config.server_tls
+        flags = [f"--cacert={tls.ca}", f"--cert={tls.cert}", f"--key={tls.key}"]
+        command = [service.binary("etcdctl"), *flags, f"--endpoints={self.site.member.endpoint}"]
+        return subprocess.Popen([*command, *words], stdout=subprocess.PIPE, text=True)
 
     def put(self, names, value="v") -> int:
         return max(self.client.put(f"/app/{name}", value) for name in names)
@@ -50,11 +72,6 @@ class Cluster:
     def write_others(self, count) -> None:
         for _ in range(count):
             self.client.put("/other", "v")
-
-    def expire_session(self) -> None:
-        lease = self.client.grant(60)
-        self.client.put("/app/session", "v", lease)
-        self.client.revoke(lease)
 
     def compact(self) -> None:
         self.client.compact(self.client.revision(), physical=True)
@@ -89,12 +106,11 @@ def test_search_finds_deletions_in_the_history_of_etcd(cluster):
     cluster.delete("ab", others=3)
     cluster.put(["heartbeat"])
     cluster.delete("c")
-    cluster.expire_session()
     cluster.write_others(30)
 
     preview = cluster.undelete()
     assert (preview["revision"], preview["restored"]) == (str(before), 3)
-    assert f"revision={before_retiring}" in preview["warning"]
+    assert f"--revision={before_retiring} " in preview["earlier"][0]["preview"]
     assert cluster.values().keys() == {"heartbeat"}
     for restored in (3, 0):  # A repeated command must not go on to the earlier deletion.
         assert cluster.undelete(confirm=True)["restored"] == restored
@@ -115,12 +131,114 @@ def test_search_finds_the_start_of_a_long_deletion(cluster, monkeypatch, large):
     names = [f"{number:03}" for number in range(300)]
     cluster.put(names)
     random.Random(1).shuffle(names)
+    cluster.delete([names.pop(names.index("000"))], others=200)
     before = cluster.client.revision()
     cluster.delete(names[:280], others=2)
     cluster.write_others(200)
     found = cluster.undelete()
     assert (found["revision"], found["restored"]) == (str(before), 280)
-    assert "warning" not in found
+    assert "warning" not in found and len(found["earlier"]) == 1
+
+
+def test_each_earlier_deletion_has_a_command_that_restores_only_it(cluster):
+    cluster.put(["cert", "token", "config", "later"])
+    cluster.delete(["cert", "token", "config"], others=200)
+    preview = cluster.undelete()
+    assert preview["keys"] == ["/app/config"] and "warning" not in preview
+    cluster.delete(["later"])  # between the preview and its confirmation
+    cluster.follow(preview["run"])
+    assert cluster.values().keys() == {"config"}
+    token, cert = preview["earlier"]
+    assert "/app/token" in token["deletion"] and "/app/cert" in cert["deletion"]
+    cluster.follow(cluster.follow(cert["preview"])["run"])
+    assert cluster.values().keys() == {"config", "cert"}
+
+
+def test_readings_of_the_keeper_separate_deletions_without_an_archive(cluster):
+    def record(age):
+        at = time.time() - age
+        path = cluster.site.folder / "sizes"
+        trend.record(
+            cluster.client.status().cluster_id, 1, at, path, revision=cluster.client.revision()
+        )
+
+    cluster.put(["token", "a", "b"])
+    cluster.delete(["token"])
+    record(120)
+    record(60)
+    cluster.delete("a")
+    record(0)
+    cluster.delete("b")
+    assert cluster.undelete()["keys"] == ["/app/a", "/app/b"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("compacted", [False, True])
+def test_archive_separates_deletions_by_time(cluster, compacted):
+    """By revisions, the token belongs to the mistake, and `a` does not."""
+    cluster.use_remote()
+    cluster.put(["token", *"abc"])
+    cluster.site.start_archiver(cluster.site.back_up())
+    cluster.site.wait_archived(cluster.client.put("/other", "v"))
+    cluster.delete(["token"])
+    time.sleep(12)
+    cluster.delete("a", others=60)
+    cluster.delete("bc")
+    if compacted:
+        cluster.site.wait_archived(cluster.client.revision())
+        cluster.compact()
+    preview = cluster.undelete()
+    assert preview["keys"] == ["/app/a", "/app/b", "/app/c"]
+    (earlier,) = preview["earlier"]
+    assert earlier["deletion"].startswith("/app/token, deleted at 20")
+    cluster.follow(cluster.follow(earlier["preview"])["run"])
+    assert cluster.values().keys() == {"token"}
+
+
+@pytest.mark.slow
+def test_slow_loop_on_a_busy_cluster_comes_back_whole(cluster):
+    cluster.put("abcdefgh")
+    cluster.delete("abcdefgh", others=120)
+    assert cluster.undelete(confirm=True)["restored"] == 8
+
+
+def test_deletion_of_a_leased_key_is_not_taken_for_the_one_before(cluster):
+    lease = cluster.client.grant(600)
+    cluster.put(["token"])
+    cluster.client.put("/app/member", "v", lease)
+    cluster.delete(["token"], others=200)
+    cluster.delete(["member"])
+    cluster.undelete(confirm=True)
+    assert cluster.values().keys() == {"member"}
+
+    cluster.client.revoke(lease)
+    with pytest.raises(BackupError, match="lease has expired"):
+        cluster.undelete(confirm=True)
+    assert "/app/member" in cluster.undelete()["warning"] and cluster.values() == {}
+
+
+@pytest.mark.parametrize("words", [["lock", "/app/job"], ["elect", "/app/job", "me"]])
+def test_released_lock_or_election_is_never_revived(cluster, words):
+    def acquire_and_release():
+        with cluster.start_etcdctl(*words) as process:
+            try:
+                archive_site.wait_until(lambda: select.select([process.stdout], [], [], 0)[0])
+                key = process.stdout.readline().strip()
+                held = cluster.client.revision()
+                process.send_signal(signal.SIGINT)
+                process.wait(30)
+            finally:
+                process.kill()
+        return key, held
+
+    cluster.put(["config"])
+    cluster.delete(["config"])
+    key, held = acquire_and_release()
+    assert int(key.rpartition("/")[2], 16) in bulk.lease_ids(cluster.client.transport)
+    done = cluster.undelete(revision=held, confirm=True)
+    assert cluster.values() == {} and done["skipped"] == [{"key": key, "reason": "lock"}]
+    assert cluster.undelete(confirm=True)["keys"] == ["/app/config"]
+    acquire_and_release()
 
 
 def test_search_warns_only_if_a_compaction_may_hide_the_start(cluster):
@@ -198,7 +316,9 @@ def test_search_continues_in_the_archive(cluster, monkeypatch, compacted):
     if compacted == "during the deletion":
         cluster.compact()
     cluster.delete("cd", others=2)
-    cluster.expire_session()
+    lease = cluster.client.grant(60)
+    cluster.client.put(f"/app/job/{lease:x}", "", lease)
+    cluster.delete([f"job/{lease:x}"])
     newest = cluster.client.revision()
     cluster.site.wait_for(lambda status: status.received >= newest)
     if compacted == "after":

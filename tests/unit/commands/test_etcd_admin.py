@@ -14,6 +14,8 @@ import pytest
 
 import errors
 from backup import keeper_files
+from backup.admin.undelete.planner import PlanFindings
+from backup.admin.undelete.procedure import UndeleteOutcome
 from backup.remote import selection
 from backup.remote.selection import Choice
 from backup.remote.settings import RemoteSettings
@@ -168,8 +170,8 @@ def test_config_reads_old_format_and_rejects_malformed_file(monkeypatch, tmp_pat
 @pytest.mark.parametrize("prefix", ["/app/", "/it's app #2"])
 def test_undelete_suggests_exact_revision(monkeypatch: pytest.MonkeyPatch, prefix: str):
     """When the operator confirms, `10m` would select a later point in time."""
-    shown = CommandResult("1 would come back", {"revision": "5"}, {"revision": "5"})
-    monkeypatch.setattr(etcd_admin.undelete, "run", lambda *_, **__: shown)
+    outcome = UndeleteOutcome(5, 8, 1, [], {}, {}, PlanFindings(existed=1))
+    monkeypatch.setattr("backup.admin.undelete.procedure.undelete", lambda *_, **__: outcome)
     monkeypatch.setattr(admin_host.AdminHost, "backups", lambda _: Unreachable())
     monkeypatch.setattr(AdminConfig, "read", lambda: AdminConfig(()))
     parser = etcd_admin.build_parser()
@@ -178,8 +180,8 @@ def test_undelete_suggests_exact_revision(monkeypatch: pytest.MonkeyPatch, prefi
     sudo, command, *words = shlex.split(answer.data["run"])
     asked = parser.parse_args(words)
     assert (sudo, command, asked.prefix) == ("sudo", "etcd-admin", prefix)
-    assert (asked.revision, asked.confirm) == (5, True) and "time" not in asked
-    assert etcd_admin._run_command(asked) == shown
+    assert (asked.revision, asked.until, asked.confirm) == (5, 8, True) and "time" not in asked
+    assert "run" not in etcd_admin._run_command(asked).data
 
 
 @pytest.mark.parametrize("printed", ["", "{", "no JSON\n"])

@@ -107,6 +107,14 @@ class ClusterHistory:
                 self.cluster_id, time.time() - _SEARCH_PERIOD, selects, until
             )
 
+    def list_segments(self, until: int) -> Iterable[Segment]:
+        """Return the running cluster's segments, after waiting for them to reach a revision."""
+        backups = self.open_backups()
+        if backups.is_local_only:
+            return ()
+        self._await_archive(backups, lambda segment: segment.last >= until)
+        return backups.archive().list_segments(self.cluster_id)
+
     def _is_own(self, point: UndeletePoint) -> bool:
         return point.replaced_at is None and point.revision <= self._client.revision()
 

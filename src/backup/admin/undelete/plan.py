@@ -31,6 +31,7 @@ class SkipReason(enum.Enum):
 
     EXISTS = "exists"
     LEASE_EXPIRED = "lease-expired"
+    LOCK = "lock"
     EXCLUDED = "excluded"
     TRANSIENT = "transient"
     TERMINATING = "terminating"

@@ -11,7 +11,7 @@ from backup.admin import diff
 from backup.admin.undelete import deletion, kubernetes, ordering, side_effects
 from backup.admin.undelete.ordering import StoredObject, WritePosition
 from backup.admin.undelete.plan import SkipReason, UndeletePlan
-from backup.admin.undelete.selection import Selection
+from backup.admin.undelete.selection import Selection, is_lock
 from backup.admin.undelete.side_effects import Conflict
 from etcd.client import bulk
 
@@ -20,6 +20,13 @@ if TYPE_CHECKING:
 
     from etcd.client.api import Client
     from etcd.client.responses import KeyValue
+
+
+class State(NamedTuple):
+    """A revision, and a server that has it. That may be the running cluster."""
+
+    server: Client
+    revision: int
 
 
 class Terminating(NamedTuple):
@@ -60,6 +67,31 @@ class PlanFindings(msgspec.Struct):
     encrypted_services: bool = False
     collected: list[bytes] = msgspec.field(default_factory=list[bytes])
 
+    def first_deletion(self, root: bytes) -> Terminating | None:
+        """Return the terminating object that shows best where the deletion began, if any.
+
+        Namespaces are preferred. After that, the object whose deletion began earliest is chosen.
+        """
+
+        def rank(each: Terminating) -> tuple[bool, int, int]:
+            return not each.key.startswith(root + b"namespaces/"), each.began, each.requested_at
+
+        return min(self.terminating, key=rank, default=None)
+
+
+class _Cursor:
+    """Looks up ascending keys with a prefix. It reads nothing before the first lookup."""
+
+    def __init__(self, state: State, prefix: bytes) -> None:
+        entries = bulk.iter_prefix(state.server.transport, prefix, state.revision)
+        self._keys = (entry.key for entry in entries)
+        self._key: bytes | None = b""
+
+    def has(self, key: bytes) -> bool:
+        while self._key is not None and self._key < key:
+            self._key = next(self._keys, None)
+        return self._key == key
+
 
 class Planner:
     """Decides which keys an undelete restores or skips, and records them in an `UndeletePlan`."""
@@ -81,11 +113,11 @@ class Planner:
         self._addresses: dict[str, bytes] = {}  # the keys of Services to restore, by address
         self._findings = PlanFindings()
 
-    def run(self, revision: int) -> PlanFindings:
+    def run(self, revision: int, until: State | None = None) -> PlanFindings:
         """Add to the plan every selected key that was deleted or changed after `revision`.
 
         Deleted keys are candidates for restoring. Changed keys still exist, so they are recorded
-        as skipped.
+        as skipped. Keys that were deleted only after `until` are left out.
 
         Raises:
             errors.CompactedError: the source compacted the revision meanwhile.
@@ -94,10 +126,11 @@ class Planner:
         with progress.phase("Comparing keys", unit="keys") as phase:
             for prefix in self._selection.prefixes(self._source, revision):
                 now = bulk.iter_prefix(self._cluster.transport, prefix, consistent=False)
+                later = _Cursor(until, prefix) if until else None
                 for each in diff.differences(self._read_earlier(prefix, revision, phase), now):
                     if each.then and each.now:
                         self._plan.add_skipped(each.key, SkipReason.EXISTS)
-                    elif each.then:
+                    elif each.then and not (later and later.has(each.key)):
                         self._add_deleted(each.then)
         objects = list(self._objects.values())
         for number, position in zip(
@@ -156,6 +189,8 @@ class Planner:
             return SkipReason.EXCLUDED
         if self._selection.is_transient(entry.key):
             return SkipReason.TRANSIENT
+        if is_lock(entry.key, entry.lease):
+            return SkipReason.LOCK
         if entry.lease and entry.lease not in self._leases:
             return SkipReason.LEASE_EXPIRED
         return None

@@ -18,13 +18,14 @@ from backup.admin.operations import Operations
 from backup.admin.undelete import kubernetes
 from backup.admin.undelete.past import ClusterHistory, UndeletePoint
 from backup.admin.undelete.plan import SkipReason, UndeletePlan, create_plan
-from backup.admin.undelete.planner import PlanFindings, Planner
+from backup.admin.undelete.planner import PlanFindings, Planner, State
 from backup.admin.undelete.search import FoundDeletion, Search
 from backup.admin.undelete.selection import Selection
 from backup.admin.undelete.writer import PlanWriter
 from errors import BackupError
 from etcd.admin import formatting
 from etcd.client import bulk
+from etcd.usage import trend
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -44,12 +45,14 @@ class Site(msgspec.Struct, frozen=True):
         open_backups: returns the cluster's backups, or raises `BackupError`.
         workdir: a directory on a disk with room for the keys to restore.
         quota: the database quota in bytes, or 0 if it is unknown.
+        trend_file: the keeper's readings of the cluster's revision.
     """
 
     connect: Callable[[], contextlib.AbstractContextManager[Client]]
     open_backups: Callable[[], Operations]
     workdir: pathlib.Path
     quota: int = 0
+    trend_file: pathlib.Path = trend.FILE.path
 
 
 class UndeleteOutcome(msgspec.Struct, frozen=True):
@@ -57,6 +60,7 @@ class UndeleteOutcome(msgspec.Struct, frozen=True):
 
     Attributes:
         revision: the revision that the keys come from.
+        until: the last revision whose changes are undone, or 0 for no limit.
         restored: the number of keys that are restored.
         first_keys: the names of the first few restored keys.
         skipped: the number of skipped keys, for each reason that occurred.
@@ -68,6 +72,7 @@ class UndeleteOutcome(msgspec.Struct, frozen=True):
     """
 
     revision: int
+    until: int
     restored: int
     first_keys: list[bytes]
     skipped: dict[SkipReason, int]
@@ -84,14 +89,16 @@ def undelete(
     revision: int = 0,
     time_text: str = "",
     *,
+    until: int = 0,
     confirm: bool = False,
     save_to: str = "",
 ) -> UndeleteOutcome:
     """Restore the selected keys that were deleted since a point in time.
 
     The point is `revision`, or `time_text` as the operator typed it. The default is the last
-    revision before the most recent deletion began. Without `confirm`, only report what would be
-    written. `save_to` names a new file that lists every restored and skipped key, or is "".
+    revision before the most recent deletion began. Deletes after the revision `until` are ignored,
+    unless it is 0. Without `confirm`, only report what would be written. `save_to` names a new
+    file that lists every restored and skipped key, or is "".
 
     Raises:
         BackupError: the request cannot be carried out, or the cluster failed part-way through.
@@ -113,24 +120,39 @@ def undelete(
         bulk.get(client.transport, b"\0")
         _check_not_terminating(client, selection)
         past = ClusterHistory(client, site.open_backups)
+        newest = client.revision()
+        if until > newest:
+            raise BackupError(
+                f"until is {until}, but the cluster is only at revision {newest}. "
+                "Nothing was changed"
+            )
+
+        def search(before: int) -> Search:
+            return Search(client, past, selection, before, site.trend_file)
+
         found = None
-        if not (revision or time_text or selection.namespace):
-            found = Search(client, past, selection, client.revision()).find()
-            if confirm and found.may_be_stale:
+        if revision or time_text or selection.namespace:
+            point = past.resolve(revision, time_text, selection)
+            if 0 < until < point.revision and point.replaced_at is None:
                 raise BackupError(
-                    "Only a snapshot still has the deleted keys, so their values may be stale. "
-                    "Nothing was changed. Run the same command as a preview, without confirm, and "
-                    "then the command that it prints"
+                    f"until is {until}, which is before the revision to go back to, "
+                    f"{point.revision}. Nothing was changed"
                 )
-        point = (
-            UndeletePoint(found.revision)
-            if found
-            else past.resolve(revision, time_text, selection)
-        )
-        findings, backup = _fill_plan(plan, client, past, point, selection)
-        if found and not found.earlier and not plan.count():  # Look further back.
-            earlier = Search(client, past, selection, found.revision).find_in_history()
+        else:
+            found = search(until or newest).find()
+            if confirm:
+                _check_certain(found)
+            point = UndeletePoint(found.revision)
+            until = found.latest.deletes.last if found.latest else until
+        findings, backup = _fill_plan(plan, client, past, point, until, selection)
+        if found and (first := findings.first_deletion(selection.root)) and first.began:
+            # Kubernetes deletes with long pauses, but its objects show when the deletion began.
+            point = UndeletePoint(first.began - 1)
+            findings, backup = _fill_plan(plan, client, past, point, until, selection)
+            earlier = tuple(each for each in found.earlier if each.deletes.first < first.began)
             found = structs.replace(found, earlier=earlier)
+        if found and not found.earlier and not plan.count():  # Look further back.
+            found = structs.replace(found, earlier=search(point.revision).list_deletions())
         problem = _space_problem(client, site.quota, findings.size + plan.count() * _ROW_OVERHEAD)
         if confirm and problem:
             raise BackupError(f"{problem}. Nothing was changed")
@@ -141,6 +163,7 @@ def undelete(
         skipped = {reason: count for reason in SkipReason if (count := plan.count(reason))}
         return UndeleteOutcome(
             point.revision,
+            until,
             plan.count(),
             list(itertools.islice(plan.iter_keys(), _MAX_NAMED)),
             skipped,
@@ -150,6 +173,23 @@ def undelete(
             backup,
             found,
         )
+
+
+def _check_certain(found: FoundDeletion) -> None:
+    """Raise `BackupError` if the operator must see a preview before the keys are restored."""
+    if found.may_be_stale:
+        doubt = "Only a snapshot still has the deleted keys, so their values may be stale"
+    elif found.expired:
+        doubt = (
+            "The key that vanished last cannot be restored, because its lease has expired. The "
+            "deletion before it may have been deliberate"
+        )
+    else:
+        return
+    raise BackupError(
+        f"{doubt}. Nothing was changed. Run the same command as a preview, without confirm, and "
+        "then the command that it prints"
+    )
 
 
 def _check_not_terminating(client: Client, selection: Selection) -> None:
@@ -168,18 +208,36 @@ def _fill_plan(
     client: Client,
     past: ClusterHistory,
     point: UndeletePoint,
+    until: int,
     selection: Selection,
 ) -> tuple[PlanFindings, str]:
     """Read the earlier keys from the cluster if possible, and otherwise from a backup.
 
     The second item of the result is `UndeleteOutcome.backup`.
     """
-    if past.is_in_cluster(point):
-        with contextlib.suppress(errors.CompactedError):  # Kubernetes compacts every five minutes
-            return Planner(plan, selection, client, client).run(point.revision), ""
+
+    def fill() -> tuple[PlanFindings, str]:
         plan.clear()
-    with past.rebuild(point) as (source, backup):
-        return Planner(plan, selection, source, client).run(point.revision), backup
+        with contextlib.ExitStack() as stack:
+            source, backup = client, ""
+            if until and not past.is_in_cluster(UndeletePoint(until)):
+                source, backup = stack.enter_context(past.rebuild(UndeletePoint(until)))
+            end = State(source, until) if until else None
+            # A server that was built for `until` usually has the history before it too.
+            has_point = past.is_in_cluster(point) or (
+                source is not client
+                and point.replaced_at is None
+                and source.has_revision(point.revision)
+            )
+            if not has_point:
+                source, backup = stack.enter_context(past.rebuild(point))
+            return Planner(plan, selection, source, client).run(point.revision, end), backup
+
+    # Kubernetes compacts every five minutes, and so may discard first the point and then `until`.
+    for _ in range(2):
+        with contextlib.suppress(errors.CompactedError):
+            return fill()
+    return fill()
 
 
 def _space_problem(client: Client, quota: int, needed: int) -> str:

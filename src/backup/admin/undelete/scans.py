@@ -1,22 +1,25 @@
 """Lists the deletes of selected keys, newest first, from etcd's history or from the archive.
 
-Keys with a lease are ignored. Locks and sessions disappear all the time, and would hide the
-deletion that the operator is looking for.
+Locks and sessions disappear all the time, and would hide the deletion that the operator is looking
+for. So locks are ignored, and so are keys whose lease has expired: they cannot be restored. If
+such a key vanished after the last delete, a scan first yields a `Deletes` of no keys to say so.
 """
 
 from __future__ import annotations
 
 import bisect
 import collections
+import itertools
 from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
 from backup.admin.undelete.grouping import MAX_GAP, Deletes
+from backup.admin.undelete.selection import is_lock
 from etcd.client import bulk
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Container, Iterable, Iterator
 
     from backup.admin.undelete.selection import Selection
     from backup.pitr.history import SegmentChanges
@@ -29,19 +32,27 @@ _ARCHIVE_HORIZON = 600.0  # seconds before a delete in which the archive is read
 # size of the selected keys divided by `_DOUBLING_SIZE`, within these limits.
 _MIN_SHARE, _MAX_SHARE = 0.01, 4.0
 _DOUBLING_SIZE = 10 << 20  # bytes
+_SINGLE_STEPS = 500  # revisions that are compared one by one if the share is at its minimum
 _KEY_COST = 500  # bytes that take as long to read as one more key
+_MAX_SAMPLES = 16  # keys of a step whose delete is located exactly
 
 
 class Missing(NamedTuple):
     """The keys that one state has and a later state lacks.
 
-    `keys` and `last_write` are as in `Deletes`. `samples` has a few of the keys, including the
-    first and the last.
+    `keys` and `last_write` are as in `Deletes`. `samples` has a few of the keys, evenly spread.
+    `expired` is one of the keys that are not counted because their lease has expired, or b"".
     """
 
     keys: int
     last_write: int
     samples: list[KeyValue]
+    expired: bytes = b""
+
+    def at(self, revision: int) -> Deletes:
+        """Return these keys as the deletes of one revision."""
+        example = self.samples[0].key if self.samples else self.expired
+        return Deletes(revision, revision, self.keys, self.last_write, example=example)
 
 
 class ServerScan:
@@ -55,8 +66,10 @@ class ServerScan:
     step is not seen. Every method can raise `errors.EtcdError`, also for a compaction.
     """
 
-    def __init__(self, client: Client, selection: Selection) -> None:
+    def __init__(self, client: Client, selection: Selection, leases: Container[int]) -> None:
+        """Prepare to scan a server. `leases` are the leases that are alive in the cluster."""
         self._client = client
+        self._leases = leases
         self._selection = selection
         self._size = 0  # bytes; the cost of the most expensive read so far
 
@@ -71,39 +84,58 @@ class ServerScan:
         last_write = 0
         while upper > oldest and (found is None or found.first - upper < HORIZON):
             share = min(max(self._size / _DOUBLING_SIZE, _MIN_SHARE), _MAX_SHARE)
-            lower = max(upper - 1 - int((origin - upper) * share), oldest)
+            covered = max(origin - upper - (_SINGLE_STEPS if share == _MIN_SHARE else 0), 0)
+            lower = max(upper - 1 - int(covered * share), oldest)
             if lower < last_write < upper:  # A deletion cannot reach back past this revision.
                 lower = last_write
-            if (missing := self.compare(lower, self._client, upper)).keys:
-                if found is None:
-                    found = self._find_last(lower, upper, missing)
-                    origin = found.last
-                else:
-                    found = self._describe_step(lower, upper, missing)
+            missing = self.compare(lower, self._client, upper)
+            step: list[Deletes] = []
+            if missing.keys:
+                step = self._describe_step(lower, upper, missing, exact_end=found is None)
+                lower = step[-1].first - 1
+            if found is None and missing.expired:
+                after = self.compare(step[0].last, self._client, upper) if step else missing
+                if after.expired:
+                    yield after.at(upper)
+            if found is None and step:
+                origin = step[0].last
+            for found in step:
                 last_write = max(last_write, found.last_write)
-                lower = found.first - 1
                 yield found
             upper = lower
 
-    def _find_last(self, lower: int, upper: int, missing: Missing) -> Deletes:
-        """Return the last revision with deletes in a step, from which `missing` are gone."""
-        last = lower
-        while missing.keys:
-            last = max(self._find_delete(entry, last, upper) for entry in missing.samples)
-            missing = self.compare(last, self._client, upper)
-        missing = self.compare(last - 1, self._client, last)
-        return Deletes(last, last, missing.keys, missing.last_write, missing.keys > 1)
+    def _describe_step(
+        self, lower: int, upper: int, missing: Missing, *, exact_end: bool
+    ) -> list[Deletes]:
+        """Return the newest deletes of a step, from which `missing` are gone, newest first.
 
-    def _describe_step(self, lower: int, upper: int, missing: Missing) -> Deletes:
-        """Return the deletes of a step, from the earliest delete of a sample on."""
-        revisions = [self._find_delete(entry, lower, upper) for entry in missing.samples]
-        first = min(revisions)
-        is_bulk = len(set(revisions)) < len(revisions)
-        is_exact = missing.keys == len(revisions) or first == max(revisions)
-        if first - 1 != lower:
-            missing = self.compare(first - 1, self._client, upper)
-        last = max(revisions) if is_exact else upper
-        return Deletes(first, last, missing.keys, missing.last_write, is_bulk)
+        If the samples are all the keys, return every delete. Otherwise return one range of evenly
+        paced deletes, or only the last revision with `exact_end`. The next step covers the rest.
+        """
+        located = [(self._find_delete(entry, lower, upper), entry) for entry in missing.samples]
+        revisions = sorted(revision for revision, _ in located)
+        if len(located) == missing.keys:
+            step: list[Deletes] = []
+            for revision in sorted(set(revisions), reverse=True):
+                entries = [entry for at, entry in located if at == revision]
+                written = max(entry.mod_revision for entry in entries)
+                step.append(Missing(len(entries), written, entries).at(revision))
+            return step
+        # A few early samples may belong to another deletion, and so may all before a wide gap.
+        bounds = [*revisions[len(revisions) // 4 :], upper + 1]
+        wide = (upper + 1 - bounds[0]) / 3
+        first = max([bounds[0], *(b for a, b in itertools.pairwise(bounds) if b - a > wide)])
+        if exact_end or first > upper:
+            return [self._find_last(revisions[-1], upper)]
+        missing = self.compare(first - 1, self._client, upper)
+        requests = min(missing.keys, upper + 1 - first)
+        return [missing.at(first)._replace(last=upper, requests=requests)]
+
+    def _find_last(self, last: int, upper: int) -> Deletes:
+        """Return the last revision with deletes up to `upper`. Revision `last` has deletes."""
+        while (missing := self.compare(last, self._client, upper)).keys:
+            last = max(self._find_delete(entry, last, upper) for entry in missing.samples)
+        return self.compare(last - 1, self._client, last).at(last)
 
     def _find_delete(self, entry: KeyValue, present: int, absent: int) -> int:
         """Return the revision that deleted a key, given a revision before and one after that."""
@@ -120,7 +152,9 @@ class ServerScan:
         again counts too, so an undelete does not change which deletion is the most recent.
         """
         keys = last_write = size = 0
-        samples: dict[int, KeyValue] = {}
+        samples: list[KeyValue] = []
+        stride = 1
+        expired = b""
         if later is self._client and revision == later_revision:
             return Missing(0, 0, [])
         for prefix in self._selection.prefixes(self._client, revision):
@@ -130,15 +164,23 @@ class ServerScan:
                 size += _KEY_COST + len(entry.value)
                 while other and other.key < entry.key:
                     other = next(remaining, None)
-                if not _is_same_key(entry, other) and self._counts(entry):
-                    keys += 1
-                    last_write = max(last_write, entry.mod_revision)
-                    samples[(keys - 1).bit_length()] = entry  # the 1st, 2nd, 4th, 8th, ... key
+                if _is_same_key(entry, other) or not self._counts(entry):
+                    continue
+                if entry.lease and entry.lease not in self._leases:
+                    expired = entry.key
+                    continue
+                if keys % stride == 0:
+                    samples.append(entry)
+                if len(samples) > _MAX_SAMPLES:
+                    samples = samples[::2]
+                    stride *= 2
+                keys += 1
+                last_write = max(last_write, entry.mod_revision)
         self._size = max(self._size, size)
-        return Missing(keys, last_write, list(samples.values()))
+        return Missing(keys, last_write, samples, expired)
 
     def _counts(self, entry: KeyValue) -> bool:
-        return not entry.lease and self._selection.restores(entry.key)
+        return not is_lock(entry.key, entry.lease) and self._selection.restores(entry.key)
 
 
 def _is_same_key(entry: KeyValue, other: KeyValue | None) -> bool:
@@ -150,27 +192,31 @@ class _ArchivedDelete(msgspec.Struct):
 
     revision: int
     at: float
-    keys: int = 0
+    keys: set[bytes] = msgspec.field(default_factory=set[bytes])
     last_write: int = 0
+    expired: bytes = b""
 
     def to_deletes(self) -> Deletes:
-        return Deletes(self.revision, self.revision, self.keys, self.last_write, self.keys > 1)
+        example = min(self.keys, default=self.expired)
+        return Deletes(self.revision, self.revision, len(self.keys), self.last_write, 1, example)
 
 
-def iter_archived_deletes(segments: Iterable[SegmentChanges]) -> Iterator[Deletes]:
+def iter_archived_deletes(
+    segments: Iterable[SegmentChanges], leases: Container[int]
+) -> Iterator[Deletes]:
     """Yield the deletes in the selected keys' changes. The segments are given newest first.
 
     Only the previous write to a key shows whether it had a lease. So a delete is held back until
     `_ARCHIVE_HORIZON` more of the archive has been read. A key without a write in that time is
-    taken to have no lease.
+    taken to have no lease. `leases` are the leases that are alive.
     """
     held: collections.deque[_ArchivedDelete] = collections.deque()
     unwritten: dict[bytes, _ArchivedDelete] = {}
     found = False
     for segment, changes in segments:
         while held and segment.ended < held[0].at - _ARCHIVE_HORIZON:
-            if (each := held.popleft()).keys:
-                found = True
+            if (each := held.popleft()).keys or each.expired:
+                found |= bool(each.keys)
                 yield each.to_deletes()
         if found and not any(each.keys for each in held):
             return
@@ -178,11 +224,14 @@ def iter_archived_deletes(segments: Iterable[SegmentChanges]) -> Iterator[Delete
             if change.deleted:
                 if not held or held[-1].revision != change.revision:
                     held.append(_ArchivedDelete(change.revision, segment.began))
-                held[-1].keys += 1
+                held[-1].keys.add(change.key)
                 unwritten[change.key] = held[-1]
             elif delete := unwritten.pop(change.key, None):
-                if change.lease:
-                    delete.keys -= 1
+                if is_lock(change.key, change.lease):
+                    delete.keys.discard(change.key)
+                elif change.lease and change.lease not in leases:
+                    delete.keys.discard(change.key)
+                    delete.expired = change.key
                 else:
                     delete.last_write = max(delete.last_write, change.revision)
-    yield from (each.to_deletes() for each in held if each.keys)
+    yield from (each.to_deletes() for each in held if each.keys or each.expired)

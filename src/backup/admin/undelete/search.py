@@ -8,20 +8,23 @@ from __future__ import annotations
 
 import contextlib
 import itertools
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
 import errors
 import progress
 from backup.admin.undelete import grouping, scans
+from backup.admin.undelete.clock import RevisionClock
 from backup.admin.undelete.grouping import Deletes
 from backup.admin.undelete.past import ClusterHistory, UndeletePoint
 from backup.admin.undelete.scans import ServerScan
 from backup.pitr.recovery_points import RecoveryPoints
 from errors import BackupError
+from etcd.client import bulk
 
 if TYPE_CHECKING:
+    import pathlib
     from collections.abc import Iterable, Iterator
 
     from backup.admin.undelete.selection import Selection
@@ -29,6 +32,14 @@ if TYPE_CHECKING:
     from etcd.client.api import Client
 
 _MAX_SNAPSHOTS = 5  # each has to be restored into a temporary etcd
+MAX_EARLIER = 5  # earlier deletions that a search lists
+
+
+class Deletion(NamedTuple):
+    """The deletes that belong together, and the Unix time of the first, or 0 if it is unknown."""
+
+    deletes: Deletes
+    at: float
 
 
 class FoundDeletion(msgspec.Struct, frozen=True):
@@ -36,15 +47,18 @@ class FoundDeletion(msgspec.Struct, frozen=True):
 
     Attributes:
         revision: the last revision before the deletion, or the closest that a snapshot has.
-        deletes: the deletion, or None if only a snapshot shows that keys are missing.
-        earlier: the deletion before that, if it was close enough to be part of the same mistake.
+        latest: the deletion, or None if only a snapshot shows that keys are missing.
+        earlier: the deletions shortly before that, newest first.
+        expired: a key that vanished later and whose lease has expired, or b"". Its deletion may
+            be the mistake that the operator has in mind.
         may_be_stale: the keys may have been written between `revision` and their deletion.
         warnings: what could not be searched, and could have changed the result.
     """
 
     revision: int
-    deletes: Deletes | None = None
-    earlier: Deletes | None = None
+    latest: Deletion | None = None
+    earlier: tuple[Deletion, ...] = ()
+    expired: bytes = b""
     may_be_stale: bool = False
     warnings: tuple[str, ...] = ()
 
@@ -53,12 +67,20 @@ class Search:
     """One search, from a revision backwards. Its methods raise the errors of `ClusterHistory`."""
 
     def __init__(
-        self, client: Client, past: ClusterHistory, selection: Selection, newest: int
+        self,
+        client: Client,
+        past: ClusterHistory,
+        selection: Selection,
+        newest: int,
+        trend_file: pathlib.Path,
     ) -> None:
         self._client = client
         self._past = past
         self._selection = selection
-        self._newest = newest
+        self._clock = RevisionClock(past, trend_file)
+        self._leases = bulk.lease_ids(client.transport)
+        self._expired = b""
+        self._compacted = 0  # the start of the cluster's history, once the search has got there
         self._reached = newest  # every delete after this revision has been looked for
         self._warnings: list[str] = []
 
@@ -67,34 +89,65 @@ class Search:
         with progress.phase("Searching for the deletion"):
             return self._group(self._iter_deletes()) or self._find_in_snapshots()
 
-    def find_in_history(self) -> Deletes | None:
-        """Return the most recent deletion in the cluster's history or the archive, or None."""
-        with progress.phase("Searching for an earlier deletion"):
-            return next(grouping.iter_deletions(self._iter_deletes()), None)
+    def list_deletions(self) -> tuple[Deletion, ...]:
+        """Return the most recent deletions in the cluster's history or the archive."""
+        with progress.phase("Searching for earlier deletions"):
+            return self._list(self._iter_deletes(), MAX_EARLIER)
+
+    def _list(self, deletes: Iterable[Deletes], count: int) -> tuple[Deletion, ...]:
+        deletions = grouping.iter_deletions(self._without_expired(deletes), self._clock.locate)
+        found = list(itertools.islice(deletions, count))
+        # A lone delete needs no time, and so does not wait for the archive.
+        if len(found) == 1 and found[0].requests == 1:
+            return (Deletion(found[0], 0.0),)
+        periods = [self._clock.locate(each.first) for each in found]
+        return tuple(
+            Deletion(each, period.before if period.is_precise else 0.0)
+            for each, period in zip(found, periods, strict=True)
+        )
+
+    def _without_expired(self, deletes: Iterable[Deletes]) -> Iterator[Deletes]:
+        """Pass on the deletes that can be undone, and record an expired key that follows them."""
+        is_newest = True
+        for each in deletes:
+            if each.keys:
+                is_newest = False
+                yield each
+            elif is_newest:
+                self._expired = self._expired or each.example
 
     def _group(self, deletes: Iterable[Deletes]) -> FoundDeletion | None:
-        deletions = grouping.iter_deletions(deletes)
-        if (latest := next(deletions, None)) is None:
+        if not (found := self._list(deletes, 1 + MAX_EARLIER)):
             return None
-        earlier = next(deletions, None)
-        return FoundDeletion(latest.first - 1, latest, earlier, warnings=tuple(self._warnings))
+        latest, *earlier = found
+        # Trouble beyond an earlier deletion cannot affect the most recent one.
+        is_certain = bool(earlier) and earlier[0].deletes.last > self._compacted
+        warnings = () if is_certain else tuple(self._warnings)
+        revision = latest.deletes.first - 1
+        return FoundDeletion(revision, latest, tuple(earlier), self._expired, warnings=warnings)
 
     def _iter_deletes(self) -> Iterator[Deletes]:
-        scan = ServerScan(self._client, self._selection)
+        scan = ServerScan(self._client, self._selection, self._leases)
         earliest = None
         while (oldest := scan.find_oldest_revision(self._reached)) < self._reached:
             # After a compaction, continue with the history that is left.
             with contextlib.suppress(errors.CompactedError):
-                for earliest in scan.iter_deletes(oldest, self._reached):
-                    self._reached = earliest.first - 1
-                    yield earliest
+                for each in scan.iter_deletes(oldest, self._reached):
+                    if each.keys:
+                        earliest = each
+                        self._reached = each.first - 1
+                    yield each
                 self._reached = oldest
-        compacted = self._reached
+        compacted = self._compacted = self._reached
         if compacted == 1 or (earliest and not earliest.may_begin_before(compacted)):
             return
         try:
             with self._past.read_archive(compacted, self._selection.restores) as segments:
-                yield from scans.iter_archived_deletes(self._track_gaps(segments))
+                floor = earliest.first - scans.HORIZON if earliest else 0
+                near = itertools.takewhile(
+                    lambda s: s.segment.last > floor, self._track_gaps(segments)
+                )
+                yield from scans.iter_archived_deletes(near, self._leases)
         except errors.Error as error:
             self._warnings.append(f"The archive could not be searched: {error}")
         if earliest and self._reached == compacted:
@@ -124,7 +177,8 @@ class Search:
         unsearched = (revision for revision in revisions if revision <= self._reached)
         for revision in itertools.islice(unsearched, _MAX_SNAPSHOTS):
             with self._past.rebuild(UndeletePoint(revision)) as (source, _):
-                if found := self._search_snapshot(ServerScan(source, self._selection), revision):
+                scan = ServerScan(source, self._selection, self._leases)
+                if found := self._search_snapshot(scan, revision):
                     return found
         raise BackupError(self._describe_failure())
 
@@ -135,8 +189,7 @@ class Search:
             return FoundDeletion(revision, may_be_stale=True, warnings=warnings)
         # If keys are missing, the very next revision deleted them. The snapshot also holds the
         # history that had not been compacted when it was taken.
-        keys, last_write, _ = missing
-        latest = [Deletes(revision + 1, revision + 1, keys, last_write, keys > 1)] if keys else []
+        latest = [missing.at(revision + 1)] if missing.keys or missing.expired else []
         self._reached = scan.find_oldest_revision(revision)
         return self._group(itertools.chain(latest, scan.iter_deletes(self._reached, revision)))
 
@@ -186,7 +239,8 @@ class Search:
             f"Found no deletion of the selected keys {extent}",
             *self._warnings,
             *self._describe_other_units(0),
-            "Check the selection. If the keys had a lease, existed only briefly or were deleted "
-            "earlier, give a time or a revision at which they existed",
+            "Locks and keys whose lease has expired cannot be restored",
+            "Check the selection. If the keys existed only briefly or were deleted earlier, give "
+            "a time or a revision at which they existed",
             "Nothing was changed",
         ])  # fmt: skip

@@ -22,7 +22,8 @@ if TYPE_CHECKING:
 _NAMESPACE = re.compile(r"[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?")
 _KIND = re.compile(r"(namespaces?|ns)/")  # as in the output of `kubectl get -o name`
 _WILDCARD = re.compile(rb"[*?[]")
-_TRANSIENT_RESOURCES = (b"events", b"leases", b"masterleases")
+_ELECTION_RESOURCES = (b"leases/", b"masterleases/")
+_LOCK_WORD = re.compile(rb"(?<![a-z])(locks?|mutex|leader|elections?)(?![a-z])", re.IGNORECASE)
 # The prefix of the charm's own keys, which are used to elect the unit that takes backups.
 _CHARM_PREFIX = b"/etcd-charm/"
 
@@ -117,10 +118,10 @@ class Selection(msgspec.Struct, frozen=True, dict=True):
         return bool(self.exclude) and _matches(self.exclude, key)
 
     def is_transient(self, key: bytes) -> bool:
-        """Return whether a key is skipped by default because it is short-lived.
+        """Return whether a key is skipped because it is short-lived.
 
-        This applies to Kubernetes events and leader-election leases, unless the operator named
-        them in `prefix` or `include`.
+        This applies to the elections of Kubernetes and of the charm. It also applies to Kubernetes
+        events, unless the operator named them in `prefix` or `include`.
         """
         return key.startswith(self._transient_prefixes)
 
@@ -129,8 +130,18 @@ class Selection(msgspec.Struct, frozen=True, dict=True):
         named = {
             part for text in (self.prefix, *self.include) for part in re.split(rb"[/*]", text)
         }
-        resources = (name for name in _TRANSIENT_RESOURCES if name not in named)
-        return (_CHARM_PREFIX, *(self.root + name + b"/" for name in resources))
+        resources = _ELECTION_RESOURCES + (() if b"events" in named else (b"events/",))
+        return (_CHARM_PREFIX, *(self.root + name for name in resources))
+
+
+def is_lock(key: bytes, lease: int) -> bool:
+    """Return whether a key holds a lock, or stands in an election.
+
+    Clients release a lock by deleting its key, and often keep the lease. If the key came back, it
+    would block all other clients. etcd's own locks and elections end the key in the hexadecimal ID
+    of its lease. Other clients use a fixed name, such as Patroni's `leader` or `/locks/NAME`.
+    """
+    return bool(lease) and (key.endswith(b"/%x" % lease) or bool(_LOCK_WORD.search(key)))
 
 
 def _parse_patterns(texts: Iterable[str]) -> tuple[bytes, ...]:

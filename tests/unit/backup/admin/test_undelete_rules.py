@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from backup.admin.undelete import deletion, kubernetes, ordering
 from backup.admin.undelete.ordering import StoredObject
-from backup.admin.undelete.selection import Selection
+from backup.admin.undelete.selection import Selection, is_lock
 from backup.pitr.history import KeyHistory
 from errors import BackupError
 from etcd.protowire import bytes_field, int_field
@@ -76,6 +76,7 @@ def test_selected_keys_meet_all_given_conditions(given, key, selected):
         ({"prefix": "/"}, True),
         ({"prefix": "/registry/events/"}, False),
         ({"include": ["*/events/*"]}, False),
+        ({"include": ["/registry/leases/"]}, True),
     ],
 )
 def test_kubernetes_events_are_skipped_unless_selected_explicitly(given, left_out):
@@ -83,6 +84,25 @@ def test_kubernetes_events_are_skipped_unless_selected_explicitly(given, left_ou
     assert selection.is_transient(b"/registry/events/shop/a") is left_out
     assert selection.is_transient(b"/registry/leases/shop/a")
     assert selection.is_transient(b"/etcd-charm/keeper")
+
+
+@pytest.mark.parametrize(
+    ("key", "lease", "expected"),
+    [
+        ("/app/job/694d", 0x694D, True),
+        ("/app/job/-5", -5, True),
+        ("/service/pg/leader", 7, True),
+        ("/locks/job", 7, True),
+        ("/app/job.lock", 7, True),
+        ("/app/job/694d", 7, False),
+        ("/app/job/0", 0, False),
+        ("/app/leader", 0, False),
+        ("/app/blocks/clock", 7, False),
+        ("/service/pg/members/pg1", 7, False),
+    ],
+)
+def test_lock_is_recognised_by_its_name_and_lease(key, lease, expected):
+    assert is_lock(key.encode(), lease) is expected
 
 
 def test_metadata_is_read_from_protobuf():
