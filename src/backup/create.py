@@ -264,9 +264,13 @@ def _check_space(workdir: pathlib.Path, size: int) -> None:
 def compress_snapshot(
     manifest: Manifest, path: pathlib.Path, method: str
 ) -> tuple[Manifest, pathlib.Path]:
-    """Replace a staged snapshot with a compressed copy. Return the new manifest and file."""
+    """Replace a staged snapshot with a compressed copy. Return the new manifest and file.
+
+    Raises:
+        RemoteError: the copy cannot be written, or does not decompress to the snapshot.
+    """
     stored = path.with_name("packed")
-    found = compression.compress(path, stored, method)
+    found = compression.compress(path, stored, method, manifest.sha256)
     path.unlink()
     manifest = structs.replace(
         manifest,

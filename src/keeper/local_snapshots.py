@@ -44,6 +44,7 @@ log = logging.getLogger("etcd-keeper")
 INTERVAL = 3.0  # seconds between polls; shorter than the time in which a member may start
 _STATUS_INTERVAL = 60.0  # seconds between requests to etcd while no snapshot is due
 _MAX_WAIT = 3600.0  # seconds that a snapshot waits for other work, which may be stuck
+_CHECK_INTERVAL = 3600.0  # the least seconds between two readings of the newest snapshot
 _LASTING = 4  # consecutive failures that a restart of etcd does not explain
 _OPERATIONS = (Hold.RESTORE, Hold.RESTART, Hold.UPGRADE)
 
@@ -84,7 +85,7 @@ class LocalSnapshots:
         self._first_data = changes.FirstData()
         self._announced: set[str] = set()
         # These times are on the monotonic clock.
-        self._sampled_at = self._measured_at = -math.inf
+        self._sampled_at = self._measured_at = self._checked_at = -math.inf
         self._due_since = self._short_since = math.inf
         self.status: LocalStatus | None = None
 
@@ -124,7 +125,7 @@ class LocalSnapshots:
 
     def _announce(self, store: LocalStore) -> None:
         """Trigger a hook if the snapshots that the charm publishes may have changed."""
-        found = {each.id for each in store.read() if each.manifest.revision > 1}
+        found = {each.id for each in store.read_sound() if each.manifest.revision > 1}
         if found != self._announced:
             keeper_files.SNAPSHOTS_CHANGED.at(self._paths.changed).write("")
             self._trigger_hook()
@@ -158,6 +159,7 @@ class LocalSnapshots:
         goals = [room.margin(disk.total)]
         if now - self._short_since >= policy.SHORTAGE_WAIT:
             goals.append(needed)
+        snapshots.sort(key=lambda each: bool(each.manifest.damage))  # Damaged ones go first.
         sizes = [each.manifest.stored_size for each in snapshots]
         for each in reversed(snapshots[policy.count_to_keep(sizes, disk.free, goals) :]):
             if each is snapshots[0] and not self._measure_database(config):
@@ -168,9 +170,9 @@ class LocalSnapshots:
     def _take_if_due(self, config: Config, store: LocalStore) -> None:
         now = self._clock.time()
         token = self._etcd.served_token(config)
-        snapshots = store.read()
         if token is None or self._is_restoring():
             return
+        snapshots = self._check_newest(config, store)
         # A snapshot from before a restore does not protect the current data.
         last = next((s.manifest for s in snapshots[:1] if s.manifest.token == token), None)
         if now < self._due_at(config, last, token, now):
@@ -201,6 +203,24 @@ class LocalSnapshots:
         # snapshot after another.
         if last and self._may_prune(config):
             store.delete_expired(now)
+
+    def _check_newest(self, config: Config, store: LocalStore) -> list[LocalSnapshot]:
+        """Mark the newest snapshot if its file has changed, and return the sound snapshots.
+
+        This is repeated once in each interval, because an idle cluster keeps that snapshot for
+        ever.
+        """
+        now = self._clock.monotonic()
+        if now - self._checked_at >= max(config.local_snapshot_interval, _CHECK_INTERVAL):
+            for each in store.read_sound():
+                if each.is_intact():
+                    break
+                log.warning("The snapshot %s is damaged. Check this unit's disk", each.id)
+                error = errors.BadHashError("its file has changed since it was stored")
+                each.update_manifest(each.manifest.with_damage(error))
+                self._progress = schedule.ScheduleProgress()
+            self._checked_at = now
+        return store.read_sound()
 
     def _due_at(self, config: Config, last: Manifest | None, seed: str, now: float) -> float:
         """Return the Unix time at which the snapshot after `last` is due."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import pathlib
 import tempfile
 
@@ -17,8 +18,9 @@ def add(
     described = manifest.Manifest(
         id=name, file=f"{name}.db.zst", cluster_id=1, generation=1, token="t", revision=7,
         raft_index=9, etcd_version="3.6.0", storage_version="3.6.0", size=size, sha256="0" * 64,
-        stored_size=size, stored_sha256="0" * 64, compression="zstd", keys=0, members=("etcd-0",),
-        taken_by="etcd/0", taken_at=taken_at, duration=0.0,
+        stored_size=size, stored_sha256=hashlib.sha256(bytes(size)).hexdigest(), keys=0,
+        compression="zstd", members=("etcd-0",), taken_by="etcd/0", taken_at=taken_at,
+        duration=0.0,
     )  # fmt: skip
     with tempfile.TemporaryDirectory(dir=root) as folder:
         stored = pathlib.Path(folder, "packed")

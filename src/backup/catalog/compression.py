@@ -8,9 +8,9 @@ import fcntl
 import hashlib
 import math
 import os
+import pathlib
 import subprocess
 import zlib
-from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -20,9 +20,6 @@ from backup.remote import process as remote_process
 from backup.remote.error_map import RemoteError
 from etcd.storage.snapshot_hash import SnapshotHasher
 from machine import files, processes
-
-if TYPE_CHECKING:
-    import pathlib
 
 _CHUNK = 1 << 20
 _SAMPLE = 256 * 1024
@@ -108,13 +105,30 @@ def choose(path: pathlib.Path) -> str:
     return tool if packed <= _MAX_RATIO * taken else ""
 
 
-def compress(source: pathlib.Path, target: pathlib.Path, compression: str) -> Digest:
-    """Compress `source` to `target`, and return the digest of `target`.
+def compress(source: pathlib.Path, target: pathlib.Path, compression: str, sha256: str) -> Digest:
+    """Compress `source`, whose SHA-256 is `sha256`, to `target`. Return the digest of `target`.
+
+    The result is read back, because a damaged tool can write anything and still exit with 0.
 
     Raises:
         RemoteError: the disk is full, or the compressor failed.
     """
-    return _pipe_through(compression, _COMPRESS[compression], source, target)
+    packed = _pipe_through(compression, _COMPRESS[compression], source, target)
+    options = _DECOMPRESS[compression]
+    nowhere = pathlib.Path(os.devnull)
+    try:
+        unpacked = _pipe_through(compression, options, target, nowhere, source.stat().st_size)
+    except RemoteError as error:
+        if error.kind is not error_map.Kind.CORRUPT:
+            raise
+    else:
+        if unpacked.sha256 == sha256:
+            return packed
+    raise RemoteError(
+        error_map.Kind.TOOL,
+        f"{compression} wrote a damaged copy of the snapshot, which was discarded. Run "
+        f"`sudo apt reinstall {compression}` on this unit, and check its disk and memory",
+    )
 
 
 def decompress(source: pathlib.Path, target: pathlib.Path, compression: str, limit: int) -> Digest:

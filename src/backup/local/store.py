@@ -8,11 +8,13 @@ give the order. Times and revisions cannot, because a clock or a disk may go bac
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
 from typing import TYPE_CHECKING
 
 import msgspec
 
+from backup.catalog import compression
 from backup.catalog.manifest import Manifest
 from backup.local import policy
 from etcd.datadir import root as data_root
@@ -66,6 +68,15 @@ class LocalSnapshot(msgspec.Struct, frozen=True):
         text = _INTERVAL.inside(self.folder).read()
         return int(text) if text.isdecimal() else _DEFAULT_INTERVAL
 
+    def is_intact(self) -> bool:
+        """Return whether the file is still as it was stored. This reads all of it."""
+        try:
+            return compression.digest(self.path).sha256 == self.manifest.stored_sha256
+        except OSError as error:
+            if error.errno != errno.EIO:
+                raise
+            return False
+
     def update_manifest(self, manifest: Manifest) -> None:
         """Replace the manifest, unless the snapshot has been deleted meanwhile."""
         with contextlib.suppress(FileNotFoundError):
@@ -92,9 +103,13 @@ class LocalStore:
             folder = self.path / str(number)
             with contextlib.suppress(OSError, ValueError):
                 each = LocalSnapshot(folder, _MANIFEST.inside(folder).load())
-                if each.path.stat().st_size == each.manifest.stored_size:
+                if 0 < each.path.stat().st_size == each.manifest.stored_size:
                     found.append(each)
         return found
+
+    def read_sound(self) -> list[LocalSnapshot]:
+        """Return the snapshots that are not known to be damaged, newest first."""
+        return [each for each in self.read() if not each.manifest.damage]
 
     def add(self, manifest: Manifest, stored: pathlib.Path, interval: float) -> LocalSnapshot:
         """Move the file `stored` here, from a work directory of the same data root."""
@@ -112,7 +127,7 @@ class LocalStore:
 
     def delete_expired(self, now: float) -> None:
         """Delete the snapshots that `policy.select_kept` does not keep, and old damaged ones."""
-        snapshots = self.read()
+        snapshots = self.read_sound()
         ages = [(now - each.manifest.taken_at, each.interval) for each in snapshots]
         kept = [snapshots[position] for position in policy.select_kept(ages)]
         for each in snapshots:
@@ -130,10 +145,12 @@ class LocalStore:
     def make_room(self, missing: int, *, keep: int = 0) -> int:
         """Delete the oldest snapshots if that frees `missing` bytes. Return the bytes freed.
 
-        The newest `keep` snapshots stay in any case. Those of the shortest interval go first, so
-        that a frequent schedule cannot push out the earlier snapshots on a small disk either.
+        The newest `keep` sound snapshots stay in any case. Those of the shortest interval go
+        first, so that a frequent schedule cannot push out the earlier snapshots on a small disk.
         """
-        others = sorted(self.read()[keep:], key=lambda each: each.interval, reverse=True)
+        kept = self.read_sound()[:keep]
+        others = [each for each in self.read() if each not in kept]
+        others.sort(key=lambda each: each.interval, reverse=True)
         chosen = _select_oldest(others, missing)
         freed = sum(each.manifest.stored_size for each in chosen)
         if freed < missing:

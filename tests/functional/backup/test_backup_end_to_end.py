@@ -318,10 +318,11 @@ def test_verify_rejects_wrong_trailer_that_the_manifest_covers(backed, local, tm
     good = fetch.fetch(stored(backed[0]), tmp_path / "good", local)
     assert good.trailer_checked
     good.path.write_bytes(good.path.read_bytes()[:-4] + b"flaw")
-    packed = compression.compress(good.path, tmp_path / "packed", backed[0].compression)
+    sha256 = compression.digest(good.path).sha256
+    packed = compression.compress(good.path, tmp_path / "packed", backed[0].compression, sha256)
     manifest = replace(
         backed[0],
-        sha256=compression.digest(good.path).sha256,
+        sha256=sha256,
         stored_sha256=packed.sha256,
         stored_size=packed.size,
     )

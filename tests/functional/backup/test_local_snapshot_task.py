@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import pathlib
 import shutil
+import tempfile
 import time
 
 import backup_parts
@@ -24,6 +26,7 @@ from etcd.offline import snapshot
 from keeper import host, local_snapshots
 from keeper.local_snapshots import LocalSnapshots, SnapshotPaths
 from keeper.maintenance import store
+from machine import processes
 from support import keeper_config, local_store
 from support.any_record import replace
 from support.ports import closed_port
@@ -115,6 +118,33 @@ def test_damaged_snapshot_replaces_none(unit, monkeypatch):
     monkeypatch.setattr(snapshot, "check_pages", check_pages)
     assert unit.fill(COUNT) == unit.poll()
     assert unit.error == "damaged" and not unit.task.status.stuck
+
+
+@pytest.mark.parametrize("script", ["exit 0", "head -c 100", '{real} "$@" | tr a b'])
+def test_output_of_a_damaged_compressor_is_not_stored(unit, monkeypatch, script):
+    which = processes.which
+    with tempfile.TemporaryDirectory(dir="/var/tmp") as folder:  # The tool runs unprivileged.
+        tool = pathlib.Path(folder, "zstd")
+        tool.write_text(f"#!/bin/sh\n{script.format(real=which('zstd'))}\n")
+        tool.chmod(0o755)
+        tool.parent.chmod(0o755)
+        monkeypatch.setattr(processes, "which", lambda n: tool if n == "zstd" else which(n))
+        assert unit.fill(COUNT) == unit.poll()
+    assert "zstd wrote a damaged copy" in unit.error
+
+
+def test_empty_snapshot_is_not_listed(unit):
+    empty = local_store.add(unit.folder, time.time(), size=0)
+    (taken,) = unit.poll()
+    assert taken != empty
+
+
+def test_snapshot_that_decays_on_disk_is_marked_and_replaced(unit):
+    (first,) = unit.poll()
+    first.path.write_bytes(bytes(first.manifest.stored_size))
+    unit.task = LocalSnapshots(unit.paths, host=unit.host)
+    replacement, decayed = unit.poll()
+    assert decayed.manifest.damage and not replacement.manifest.damage
 
 
 @pytest.mark.slow

@@ -85,7 +85,7 @@ def test_killed_compressor_is_not_reported_as_damaged_file(tmp_path, monkeypatch
     monkeypatch.setattr(processes, "WORKER", "")  # only this user can run the script
     (tmp_path / "snapshot.db").write_bytes(b"pages")
     with pytest.raises(RemoteError, match="signal 9") as caught:
-        compression.compress(tmp_path / "snapshot.db", tmp_path / "packed", "zstd")
+        compression.compress(tmp_path / "snapshot.db", tmp_path / "packed", "zstd", "")
     assert caught.value.kind is error_map.Kind.OTHER
 
 
