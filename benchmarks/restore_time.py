@@ -25,6 +25,7 @@ _TIME_GOALS = {64: 2.0, 1024: 1.2}  # by database size in MiB
 _DOWNTIME_GOAL = 3.0
 _FILE = "/home/ubuntu/manual.db"  # the snapshot on each machine, for a restore by hand
 _CURRENT, _NEW, _OLD = (f"/var/lib/etcd/{name}" for name in ("current/etcd", "manual", "saved"))
+_STAMP = "/var/lib/etcd/current/stamp.json"
 _MEMBER_RSS = "grep VmRSS /proc/$(systemctl show etcd --property=MainPID --value)/status"
 
 
@@ -143,9 +144,10 @@ def _restore_by_hand(
         )
 
     # Make the baseline behave like a plain etcd: stop the charm's background services, and turn
-    # off etcd's corruption check at start-up.
+    # off etcd's corruption check at start-up. Without the IDs in the stamp, any data may start.
     everywhere(
         "systemctl stop etcd-keeper 'etcd-wake-*.timer'; "
+        f"sed -i.saved s/wal_metadata/ignored/ {_STAMP}; "
         "sed -i 's/corrupt-check: true/corrupt-check: false/;"
         "s/InitialCorruptCheck=true/InitialCorruptCheck=false/' /etc/etcd/etcd.conf.yaml"
     )
@@ -160,7 +162,7 @@ def _restore_by_hand(
         )
         last_write, first_write = probe.await_replacement()
     everywhere(f"systemctl stop etcd; rm -rf {_CURRENT} {_FILE}; mv {_OLD} {_CURRENT}")
-    everywhere("systemctl start --no-block etcd etcd-keeper")
+    everywhere(f"mv {_STAMP}.saved {_STAMP}; systemctl start --no-block etcd etcd-keeper")
     eventually(lambda: all(map(cluster.serves, units)), deployment.TIMEOUT)
     shared.await_healthy()
     return RestoreCost(first_write - began, 0.0, first_write - last_write)

@@ -31,14 +31,22 @@ def read_stamp(client: Client, local: str, data_root: pathlib.Path, cluster_id: 
     Otherwise return `UNKNOWN`. Backups and segments take their generation from this stamp. It is
     renamed into place together with the data, so it cannot lag as a configuration file can.
     `local` is the client URL of this unit's member.
+
+    Raises:
+        errors.OtherClusterError: that member runs on data that was replaced by hand.
     """
     root = DataRoot(data_root)
+    found = UNKNOWN
     with contextlib.suppress(errors.EtcdError):
         stamp = root.stamp()
         serving = stamp and client.status(local, _LOCAL_TIMEOUT).cluster_id == cluster_id
         if stamp and serving and stamp == root.stamp():  # The data did not change in between.
-            return stamp
-    return UNKNOWN
+            found = stamp
+    if found.cluster_id not in (None, cluster_id):
+        raise errors.OtherClusterError(
+            "No backup was taken: this unit's etcd runs on another cluster's data. See juju status"
+        )
+    return found
 
 
 def restrict(cluster: worker.Cluster, membership: responses.Membership) -> worker.Cluster:

@@ -146,6 +146,7 @@ RULES: tuple[tuple[Rule, set[tuple[bool, bool]], Modes], ...] = (
     (promotion.fence_replaced, ALL, Modes(REPLACED, paused=RUNS)),
     (promotion.lift_fence, ALL, Modes(OWN, paused=RUNS)),
     (local_member.stop_without_data, UNIT, Modes(NEW, OWN, TAKEOVER, PROMOTION, paused=RUNS)),
+    (local_member.stop_foreign_data, ALL, Modes(NEW, OWN, TAKEOVER, PROMOTION, paused=RUNS)),
     (local_member.set_aside_old_data, UNIT, Modes(OWN, PROMOTION, paused=RUNS)),
     (restore.open_to_clients, UNIT, Modes(OWN, paused=RUNS)),
     (restore.end_hold, UNIT, Modes(OWN, PROMOTION, paused=RUNS)),

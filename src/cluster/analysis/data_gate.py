@@ -2,7 +2,9 @@
 
 Three records say which data is current, and each of them can be the outdated one:
 
-- The disk. It can be an old volume or a reverted snapshot. Such data is moved aside.
+- The disk. It can be an old volume or a reverted snapshot. Such data is moved aside. An
+  operator can also have replaced it with etcd's own tools. Such data is never served, and is moved
+  aside only when the other members have quorum or a restore or recovery replaces it.
 - Juju's generation record. It goes back when the controller is restored from a backup. The units
   then change nothing until the operator makes the record follow the disks.
 - A promoted standby's order on the remote. It holds until `reinstate` overrules it.
@@ -45,6 +47,7 @@ class DataVerdict(enum.Enum):
     NO_DATA = enum.auto()  # the unit may get the data of the committed generation
     SET_ASIDE = enum.auto()  # the data is of an earlier generation, or of another deployment
     UNRECORDED = enum.auto()  # another deployment's data, from which a first cluster may recover
+    FOREIGN = enum.auto()  # an operator has put other data under the current stamp
     FENCED = enum.auto()  # a newer generation runs, and its record has not arrived here
     AWAIT_ORDER = enum.auto()  # see `ORDER_WAIT`
     REPLACED = enum.auto()  # a standby was promoted
@@ -65,6 +68,8 @@ def judge(view: View) -> DataVerdict:
         return DataVerdict.UNRECORDED
     if disk.token != record.token:
         return DataVerdict.SET_ASIDE
+    if disk.foreign:
+        return DataVerdict.FOREIGN
     if disk.fenced.number >= record.number:
         return DataVerdict.FENCED
     if view.order_problem and _is_new_to_data(view) and view.elapsed(ORDER_TIMER) <= ORDER_WAIT:

@@ -70,6 +70,11 @@ def has_committed_data(view: View, unit: Unit) -> bool:
     return view.generation is not None and token_of(view, unit) == view.generation.token
 
 
+def has_foreign_data(view: View, unit: Unit) -> bool:
+    """Return whether an operator has replaced the unit's data; see `Disk.foreign`."""
+    return view.disk.foreign if unit.name == view.me else unit.foreign
+
+
 def has_own_data(view: View) -> bool:
     """Return whether this unit has data of the current cluster (the committed generation)."""
     return view.generation is not None and view.disk.token == view.generation.token

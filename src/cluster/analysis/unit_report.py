@@ -89,6 +89,7 @@ def describe_unit(
         "prepared": _prepared_token(disk, proposal) or _prepared_token(disk, committed),
         "retained": replaced if replaced in disk.retained else "",
         "broken": bool(disk.broken),
+        "foreign": disk.foreign,
         "disk_full": bool(disk.full),
         "unchecked_copy": disk.unchecked_copy,
         "checked_transfers": disk.checked_transfers,
@@ -141,11 +142,12 @@ def _relevant_failure(failure: Failure, etcd: Etcd, *records: Generation | None)
 
 
 def _registered_peer_url(etcd: Etcd) -> str:
-    """Return the peer URL that etcd lists for the local member, or ""."""
-    for member in etcd.members or ():
-        if member.id == etcd.local_id and member.peer_urls:
-            return member.peer_urls[0]
-    return ""
+    """Return the peer URL that etcd lists for the local member, or "".
+
+    `etcdutl` registers an HTTP URL by default, which the databag does not allow.
+    """
+    own = (url for m in etcd.members or () if m.id == etcd.local_id for url in m.peer_urls)
+    return next((url for url in own if url.startswith("https://")), "")
 
 
 def observed_voters(

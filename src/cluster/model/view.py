@@ -205,6 +205,7 @@ class Unit(msgspec.Struct, frozen=True):
         disk_full: see `Disk.full`.
         unchecked_copy: see `Disk`.
         checked_transfers: see `Disk`.
+        foreign: see `Disk`.
     """
 
     name: str
@@ -253,6 +254,7 @@ class Unit(msgspec.Struct, frozen=True):
     disk_full: bool = False
     unchecked_copy: bool = False
     checked_transfers: str = ""
+    foreign: bool = False
 
     def failure_of(self, token: str) -> Failure | None:
         """Return why the unit could not prepare or start the generation `token`, or None."""
@@ -378,6 +380,9 @@ class Disk(msgspec.Struct, frozen=True):
         unchecked_copy: the data came from the raft leader, and has not matched that of every other
             voter since.
         checked_transfers: the value of `Member.transfers` when the data last matched.
+        foreign: `current/` has the stamp of `token`, but not the data that was stamped. `broken`
+            says why. Only an operator may choose such data for a recovery.
+        stray: if there is no data, a folder in which an operator has left some. Otherwise "".
     """
 
     token: str | None = None
@@ -394,6 +399,8 @@ class Disk(msgspec.Struct, frozen=True):
     full: str = ""
     unchecked_copy: bool = False
     checked_transfers: str = ""
+    foreign: bool = False
+    stray: str = ""
 
 
 class Etcd(msgspec.Struct, frozen=True):

@@ -162,11 +162,15 @@ def best_survivor(view: View) -> Unit | None:
 
 
 def _units_with_data(view: View) -> list[Unit]:
-    """Return the live units that have the current cluster's data, or any data before bootstrap."""
+    """Return the live units that have the current cluster's data, or any data before bootstrap.
+
+    Foreign data does not count. Its raft position says nothing about this cluster's.
+    """
     return [
         u
         for u in queries.alive_units(view)
         if queries.token_of(view, u)
+        and not queries.has_foreign_data(view, u)
         and (view.generation is None or queries.has_committed_data(view, u))
     ]
 

@@ -137,6 +137,11 @@ def stop_without_data(view: View) -> Steps | None:
     return None
 
 
+def stop_foreign_data(view: View) -> Steps | None:
+    """Stop an etcd that runs on another cluster's data, or that systemd keeps trying to start."""
+    return (steps.Stop(),) if view.disk.foreign and view.etcd.service is Service.RUNNING else None
+
+
 def replace_bad_data(view: View) -> Steps | None:
     """Move this unit's unusable data aside, if the other members have quorum without this one.
 

@@ -7,6 +7,7 @@ be listed in `reasons.REASONS`.
 from __future__ import annotations
 
 import enum
+import shlex
 
 from cluster.analysis import (
     data_gate,
@@ -118,6 +119,7 @@ def _run_checks(view: View) -> Status:
             f"{wording.action_command(view, 'reinstate')}"
         )
     for check in (
+        _check_foreign_data,
         _check_lifecycle,
         _check_clock,
         _check_gate,
@@ -144,6 +146,24 @@ def _describe_takeover(view: View) -> Status:
     if found := takeover.describe(view):
         return State(found[0]), found[1]
     return _check_joining(view) or (State.JOINING, "Joining the cluster")
+
+
+def _check_foreign_data(view: View) -> Status | None:
+    """Report data that was replaced by hand, if too few units have the cluster's own data left.
+
+    Otherwise `_check_data` reports it like any data that the other members can replace.
+    """
+    names = [u.name for u in queries.alive_units(view) if queries.has_foreign_data(view, u)]
+    if not names or view.dying or view.etcd.members is not None:
+        return None
+    if view.mode.has(Operation.RESTORE) or quorum_loss.disks_form_quorum(view):
+        return None
+    cause = view.disk.broken if view.disk.foreign else f"see the status of {names[0]}"
+    return State.CORRUPT, (
+        f"The data of {wording.join_names(names)} is not this cluster's, and is not served "
+        f"({cause}). Nothing was deleted. Put the original back, or preview a recovery with "
+        f"{wording.action_command(view, 'recover')}"
+    )
 
 
 def _check_lifecycle(view: View) -> Status | None:
@@ -501,6 +521,13 @@ def _describe_data_loss(view: View) -> Status:
     headline = "No unit has the cluster's data"
     if view.policy.recover_total_loss and view.newest_backup and not view.mode.paused:
         return State.RECOVERING, f"{headline}. Restoring the newest verified backup"
+    if view.disk.stray and view.leader:
+        restore = wording.action_command(
+            view, f"restore path={shlex.quote(view.disk.stray)} dry-run=true"
+        )
+        return State.DATA_LOST, (
+            f"{headline}. {view.disk.stray} was put there by hand. To use it, run {restore}"
+        )
     if view.policy.recover_total_loss and not view.leader and not view.mode.paused:
         return State.DATA_LOST, f"{headline}. The leader looks for a backup: see its status"
     if view.bootstrap_blocker:

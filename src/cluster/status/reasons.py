@@ -211,8 +211,8 @@ REASONS: Mapping[str, Reason] = {
     ),
     "corrupt": Reason(
         "blocked",
-        ("Data is unusable (…)…",),
-        "etcd cannot use this unit's data.",
+        ("Data is unusable (…)…", "The data of … is not this cluster's, and is not served…"),
+        "A unit's data is damaged, or was replaced by hand, as with `etcdutl snapshot restore`.",
         "It moves the data aside and rejoins once the others have quorum.",
         "Start the other machines. If they are lost, run `recover` if a usable database is left, "
         "and otherwise `restore`.",

@@ -128,7 +128,13 @@ def describe_missing_data(application: str, others: Sequence[str]) -> str:
 
 
 def damage_warning(node: Node, unit: str, facts: DiskFacts) -> str:
-    """Return a warning about recovering from the data of `unit`, or "" if it is not damaged."""
+    """Return a warning about recovering from the data of `unit`, or "" if it is sound."""
+    reported = any(each.foreign for each in node.peers.units() if each.name == unit)
+    if node.root.inspect_disk().foreign if unit == node.unit else reported:
+        return (
+            f"The data of {unit} is not the cluster's own, but was put there by hand. The "
+            "cluster's writes that it lacks will be lost"
+        )
     if unit == node.unit:
         # Check the write-ahead log only if etcd is stopped. A running etcd has already read the
         # log successfully, and is still writing to it.

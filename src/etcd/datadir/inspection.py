@@ -73,6 +73,20 @@ def read_ids(data_dir: pathlib.Path) -> DataIds | None:
     return None
 
 
+def read_wal_metadata(data_dir: pathlib.Path) -> str:
+    """Return the value for `Stamp.wal_metadata`, or "" if the IDs are missing or damaged."""
+    with contextlib.suppress(OSError, ValueError):
+        return (wal.read_metadata(data_dir) or b"").hex()
+    return ""
+
+
+def has_damaged_ids(data_dir: pathlib.Path) -> bool:
+    """Return whether there is a readable WAL, but none of its files has intact IDs."""
+    with contextlib.suppress(OSError, ValueError):
+        return has_data(data_dir) and wal.read_metadata(data_dir) is None
+    return False
+
+
 def applied_index(data_dir: pathlib.Path) -> int:
     """Return the last raft index that the database includes, or 0 if it cannot be read."""
     with contextlib.suppress(OSError, ValueError):

@@ -6,6 +6,8 @@ have created them.
 
 from __future__ import annotations
 
+import contextlib
+import errno
 import os
 import pwd
 import stat
@@ -41,7 +43,7 @@ def reclaim_all(folder: pathlib.Path, root: int, owner: str | None) -> bool:
             entry = lstat(name, descriptor)
             if entry and stat.S_ISDIR(entry.st_mode):
                 reclaim(folder / name, descriptor, owner)
-            else:
+            elif not may_hold_data(folder / name):
                 files.remove(folder / name)
     return True
 
@@ -73,7 +75,8 @@ def reclaim(path: pathlib.Path, parent: int, owner: str | None) -> bool:
     Return whether anything changed. Each file is replaced by a new copy, because the previous
     owner may still have the old file open. A file that is temporarily unreadable only gets a new
     owner and is not removed. That file may be `stamp.json`, which records the cluster generation
-    that the data belongs to.
+    that the data belongs to. Anything that `may_hold_data` stays too, because etcd's guides end
+    with a `chown -R`, which leads here.
     """
     with files.open_directory(path.name, parent) as descriptor:
         if not set_owner_and_mode(descriptor, GROUP_TRAVERSE, owner):
@@ -82,10 +85,13 @@ def reclaim(path: pathlib.Path, parent: int, owner: str | None) -> bool:
             entry = lstat(name, descriptor)
             if name == inspection.ETCD_DIR and entry and stat.S_ISDIR(entry.st_mode):
                 continue
+            if may_hold_data(path / name):
+                os.chown(name, os.geteuid(), -1, dir_fd=descriptor, follow_symlinks=False)
+                continue
             text = None
             try:
                 text = files.read(path / name)
-            except ValueError:
+            except ValueError:  # Its previous owner has just changed it.
                 pass
             except OSError as error:
                 if error.errno not in files.NO_FILE:
@@ -100,6 +106,32 @@ def reclaim(path: pathlib.Path, parent: int, owner: str | None) -> bool:
             files.write(replacement, text, 0o600)
             files.rename(replacement, path / name)
     return True
+
+
+def may_hold_data(path: pathlib.Path) -> bool:
+    """Return whether a path may be an operator's copy of some data, such as `etcd.old`.
+
+    That is any directory, and any regular file except a short text, as the charm's own files are.
+    """
+    try:
+        files.read(path)
+    except ValueError:
+        return True
+    except OSError as error:
+        return error.errno == errno.EFBIG or stat.S_ISDIR(path.lstat().st_mode)
+    return False
+
+
+def has_other_owner(data_dir: pathlib.Path, uid: int) -> bool:
+    """Return whether a directory, or anything in it except a link, belongs to another user."""
+    walk = os.walk(data_dir)
+    inside = (os.path.join(at, name) for at, dirs, names in walk for name in dirs + names)
+    for path in (data_dir, *inside):
+        with contextlib.suppress(FileNotFoundError):  # etcd has just deleted it.
+            details = os.lstat(path)
+            if details.st_uid != uid and not stat.S_ISLNK(details.st_mode):
+                return True
+    return False
 
 
 def set_owner_and_mode(descriptor: int, mode: int, owner: str | None) -> bool:

@@ -20,6 +20,8 @@ import stat
 import time
 from typing import TYPE_CHECKING
 
+from msgspec import structs
+
 import errors
 from cluster.model.view import Disk, Fenced
 from etcd.datadir import copy_record, inspection, ownership, retained
@@ -164,6 +166,23 @@ class DataRoot:
             return None
         return data_stamp.read_stamp(self.current)
 
+    def record_ids(self) -> Stamp | None:
+        """Add the data's IDs to a stamp that lacks them. Return the stamp once it has them."""
+        stamp = self.stamp()
+        if stamp is None or stamp.wal_metadata:
+            return stamp
+        if (ids := inspection.read_ids(self.etcd_dir)) is None:
+            return None
+        metadata = inspection.read_wal_metadata(self.etcd_dir)
+        stamp = structs.replace(stamp, cluster_id=ids.cluster_id, wal_metadata=metadata)
+        self.replace_stamp(stamp)
+        return stamp
+
+    def replace_stamp(self, stamp: Stamp) -> None:
+        """Write the stamp of the current data."""
+        self.reclaim_ownership()
+        data_stamp.STAMP_FILE.inside(self.current).write(stamp)
+
     def fence(self, token: str, fence: FenceRecord) -> bool:
         """Write the fence file, which prevents systemd from starting etcd on the current data.
 
@@ -226,6 +245,7 @@ class DataRoot:
             errors.DataError: there is current data.
         """
         if files.is_folder(self.current) and inspection.is_untouched(self.etcd_dir):
+            self._keep_operators_files()
             files.remove(self.current)
         self._check_no_current()
         part = self._create_stamped(self._current_part, stamp, closed)
@@ -236,11 +256,11 @@ class DataRoot:
         """Make the etcd user the owner of `current/etcd`; return whether the owner changed.
 
         Reattached storage has the etcd user ID of its previous machine, which may belong to
-        another user here.
+        another user here. `sudo etcdutl defrag` leaves a database that belongs to root.
         """
         self.reclaim_ownership()
         uid = files.owner_ids(self.owner)[0]
-        if uid in (-1, self.etcd_dir.lstat().st_uid):
+        if uid == -1 or not ownership.has_other_owner(self.etcd_dir, uid):
             return False
         ownership.grant_to_etcd(self.current, self.owner)
         return True
@@ -294,13 +314,33 @@ class DataRoot:
         """Delete the current data, which must be unused or have a copy in another root.
 
         The directory is renamed first, so that partly deleted data is never taken as current.
-        The local snapshots are deleted too, because nothing would list or expire them here.
+        If the data has moved, its local snapshots are deleted too, because nothing would list or
+        expire them here. Otherwise they stay: they may be all that is left of the data.
         """
+        moved = not inspection.is_untouched(self.etcd_dir)
         with contextlib.suppress(OSError):
+            self._keep_operators_files()
             files.remove(self._current_part)
             files.rename(self.current, self._current_part)
             files.remove(self._current_part)
-            files.remove(self.path / LOCAL_SNAPSHOTS)
+            if moved:
+                files.remove(self.path / LOCAL_SNAPSHOTS)
+
+    def _keep_operators_files(self) -> None:
+        """Move `current/` aside if etcd has no data there, but an operator has left some."""
+        others = (path for path in self.current.iterdir() if path != self.etcd_dir)
+        if inspection.is_untouched(self.etcd_dir) and any(map(ownership.may_hold_data, others)):
+            # Without a stamp, no rollback takes the folder for its generation's data.
+            data_stamp.STAMP_FILE.inside(self.current).remove()
+            self.move_aside("it holds files that were put there by hand")
+
+    def _find_stray_data(self) -> str:
+        """Return a `member` folder that an operator has left in the root or in `current/`."""
+        for pattern in ("member", "current/member", "current/*/member"):
+            for folder in sorted(self.path.glob(pattern)):
+                if folder.parent != self.etcd_dir and (folder / "snap" / "db").is_file():
+                    return str(folder)
+        return ""
 
     def prepared_tokens(self) -> tuple[str, ...]:
         """Return the generation tokens of all completely prepared data."""
@@ -438,12 +478,13 @@ class DataRoot:
             facts: also read the raft term, raft index and revision of the data.
         """
         token = None
-        member = ""
+        member = foreign = ""
         try:
             stamp = self.stamp()
             if stamp is not None and not inspection.is_untouched(self.etcd_dir):
                 token = stamp.token
                 member = stamp.member
+                foreign = stamp.describe_foreign(self.etcd_dir)
         except errors.DataError as error:
             broken = broken or str(error)
             token = ""
@@ -461,13 +502,15 @@ class DataRoot:
             self.prepared_tokens(),
             kept,
             read,
-            broken,
+            foreign or broken,
             member=member,
             fenced=Fenced(fence.number, fence.where, fence.order) if fence else Fenced(),
             blocks_clients=self.blocks_clients(),
             full=disks.describe_full(self.path),
             unchecked_copy=self.is_unchecked_copy(),
             checked_transfers=copy_record.FILE.inside(self.current).read().checked,
+            foreign=bool(foreign),
+            stray=self._find_stray_data() if token is None else "",
         )
 
     def _part(self, token: str) -> pathlib.Path:

@@ -12,6 +12,7 @@ import msgspec
 
 import errors
 from cluster.model.view import Fenced
+from etcd.datadir import inspection
 from machine import codec, files, state_file
 from machine.state_file import Durability, StateFile
 
@@ -19,6 +20,9 @@ if TYPE_CHECKING:
     import pathlib
 
     from cluster.model.generation import Generation
+
+UNKNOWN = "unknown"
+"""Stands for the IDs of data whose stamp was lost without a copy. It matches no data."""
 
 
 class Stamp(msgspec.Struct, frozen=True):
@@ -34,6 +38,8 @@ class Stamp(msgspec.Struct, frozen=True):
         deployment: identifies the application that counted `generation`. It is "" in the stamps
             of earlier charm revisions.
         first_revision: the revision at which a restore or a recovery started the data, or 0.
+        wal_metadata: the member ID and the cluster ID as the WAL encodes them, in hexadecimal, or
+            "" until they are known. In this form, `check-data.sh` can find them at boot.
     """
 
     token: str
@@ -42,12 +48,22 @@ class Stamp(msgspec.Struct, frozen=True):
     member: str = ""
     deployment: str = ""
     first_revision: int = 0
+    wal_metadata: str = ""
 
     @classmethod
     def of(cls, record: Generation, member: str, deployment: str) -> Stamp:
         """Return the stamp for a member's new data of a generation."""
         first_revision = record.detail.first_revision
         return cls(record.token, record.number, None, member, deployment, first_revision)
+
+    def describe_foreign(self, data_dir: pathlib.Path) -> str:
+        """Return why the data in `data_dir` is not the data that was stamped, or ""."""
+        if self.wal_metadata == UNKNOWN:
+            return "its stamp.json was lost, so its cluster is unknown"
+        found = inspection.read_wal_metadata(data_dir)
+        if found and self.wal_metadata and found != self.wal_metadata:
+            return "it was replaced by hand, as with `etcdutl snapshot restore`"
+        return ""
 
     def to_json(self) -> str:
         """Return the contents of `stamp.json`."""
@@ -94,8 +110,8 @@ STAMP_FILE = StateFile(
     state_file.DATA_DIR / "current/stamp.json",
     state_file.json_text(Stamp.from_json, Stamp.to_json),
     about="The generation and the member that the data belongs to.",
-    if_lost="The data is moved aside. If the file is only unreadable, the data stays and the hook "
-    "retries.",
+    if_lost="The next hook or action writes it again from the copy on the machine. If the file is "
+    "only unreadable, the hook retries.",
     default=None,
     mode=0o600,
     untrusted=True,
@@ -116,7 +132,7 @@ def read_stamp(folder: pathlib.Path) -> Stamp:
     """Return the stamp of the data in `folder`.
 
     Raises:
-        errors.DataError: the stamp is missing or malformed, so the data will be moved aside.
+        errors.DataError: the stamp is missing or malformed.
         errors.UnreadableError: the stamp is temporarily unreadable, so the data must be kept.
     """
     file = STAMP_FILE.inside(folder)
@@ -129,5 +145,6 @@ def read_stamp(folder: pathlib.Path) -> Stamp:
             ) from error
         raise errors.DataError(
             f"the data in {folder} has no valid stamp.json, the file that says which cluster it "
-            "belongs to"
+            "belongs to. The data is unchanged. The next hook writes that file again, if the disk "
+            "is writable and has space"
         ) from error

@@ -78,6 +78,7 @@ class ExitReason(msgspec.Struct, frozen=True):
 
 
 _WAL_DAMAGED = "its write-ahead log is damaged"
+DAMAGED_WAL = ExitReason(FailureKind.BAD_WAL, _WAL_DAMAGED)
 _REASONS: tuple[tuple[str, FailureKind, str], ...] = (
     # Match this pattern first. These errors quote URLs, whose text could match a later pattern.
     (r"member count is unequal|unmatched member while checking PeerURLs|"

@@ -30,6 +30,7 @@ UNIT = "etcd.service"
 USER = "etcd"
 UNIT_FILE = pathlib.Path("/etc/systemd/system/etcd.service")
 START_SCRIPT = pathlib.Path("/etc/etcd/start.sh")
+CHECK_SCRIPT_NAME = "check-data.sh"  # next to `START_SCRIPT`
 STARTED = pathlib.Path("/run/etcd/started")
 UNCHECKED_CONFIG = STARTED.with_name("unchecked.conf.yaml")
 """Exists if the database was too large for etcd's check at this start. The keeper checks it."""
@@ -88,25 +89,30 @@ def open_to_clients(root: DataRoot, wait: float = 0.0) -> bool:
 
 
 def ensure_unit(data_root: pathlib.Path) -> bool:
-    """Install and enable the systemd unit and its start script; return whether either changed.
+    """Install and enable the systemd unit and its scripts; return whether any of them changed.
 
     A running etcd is not affected.
 
     Args:
         data_root: the only directory that etcd may write to.
     """
+    check_script = START_SCRIPT.with_name(CHECK_SCRIPT_NAME)
     text = etcd_config.template("etcd.service.j2").render(
         data_root=data_root,
         home=UNIT_DIR,
         fenced=stamp.FENCE_FILE.path.name,
         config=etcd_config.CONFIG,
         script=START_SCRIPT,
+        check_script=check_script,
         user=USER,
         stop_seconds=STOP_SECONDS,
     )
     files.ensure_dir(START_SCRIPT.parent)
-    # The script is written first, so that the unit never names a missing file.
-    changed = systemd.ensure_files({START_SCRIPT: render_start_script(), UNIT_FILE: text})
+    # The scripts are written first, so that the unit never names a missing file.
+    check = etcd_config.template("check-data.sh.j2").render()
+    changed = systemd.ensure_files(
+        {START_SCRIPT: render_start_script(), check_script: check, UNIT_FILE: text}
+    )
     # The distribution's package enables the unit only on a first install; a tarball never does.
     if not os.path.lexists(UNIT_FILE.parent / "multi-user.target.wants" / UNIT):
         _systemctl("enable", UNIT, check=False)

@@ -125,14 +125,20 @@ def records(log: pathlib.Path) -> Iterator[WalRecord]:
             yield WalRecord(kind, crc, memoryview(data), at)
 
 
-def member_ids(data_dir: pathlib.Path) -> tuple[int, int] | None:
-    """Return the member ID and cluster ID in the WAL, or None if no file has them intact."""
+def read_metadata(data_dir: pathlib.Path) -> bytes | None:
+    """Return the encoded member ID and cluster ID, or None if no WAL file has them intact."""
     for log in log_files(data_dir):
         # Each file starts with the running checksum, followed by the IDs.
         for first, record in itertools.pairwise(itertools.islice(records(log), 2)):
             if record.kind == METADATA and crc32c(first.crc, record.data) == record.crc:
-                return protowire.get_int(record.data, 1), protowire.get_int(record.data, 2)
+                return bytes(record.data)
     return None
+
+
+def member_ids(data_dir: pathlib.Path) -> tuple[int, int] | None:
+    """Return the member ID and cluster ID in the WAL, or None if no file has them intact."""
+    found = read_metadata(data_dir)
+    return None if found is None else (protowire.get_int(found, 1), protowire.get_int(found, 2))
 
 
 def last_entry(data_dir: pathlib.Path) -> tuple[int, int]:

@@ -35,13 +35,15 @@ def archive_tail(kept: RetainedData, config_file: pathlib.Path = keeper_files.CO
         return
     if config.off or not config.archive_interval or kept.stamp is None:
         return
+    data_dir = kept.path / inspection.ETCD_DIR
+    if kept.stamp.describe_foreign(data_dir):
+        return
     if keeper_status.FILE.read().write_denial:  # the folder belongs to another application
         return
     try:
         remote = config.root()
         keys = config.signing_keys()
         recorded = archive.Archive(remote, config.folder, keys=keys)
-        data_dir = kept.path / inspection.ETCD_DIR
         with create.work_directory(pathlib.Path(config.workdir)) as folder:
             if not tail.archive_missing_revisions(
                 data_dir, kept.stamp, config.catalog(remote), recorded, keys, folder

@@ -274,7 +274,9 @@ class Node(msgspec.Struct, frozen=True, dict=True):
     def _has_committed_data(self) -> bool:
         committed = self.peers.generation()
         stamp = self.root.stamp()
-        return committed is not None and stamp is not None and stamp.token == committed.token
+        if committed is None or stamp is None or stamp.token != committed.token:
+            return False
+        return not stamp.describe_foreign(self.root.etcd_dir)
 
     def cluster_identity(self) -> identity.Identity:
         """Return the facts by which this unit recognizes its cluster."""

@@ -54,6 +54,7 @@ def paths_to_remove() -> tuple[pathlib.Path, ...]:
         etcd_config.CONFIG,
         etcd_config.CLOSED_CONFIG,
         service.START_SCRIPT,
+        service.START_SCRIPT.with_name(service.CHECK_SCRIPT_NAME),
         keeper_files.CONFIG.path,
         keeper_files.REMOTE.path,
         keeper_files.CHOSEN.path,

@@ -16,11 +16,12 @@ from cluster.model import generation, versions
 from cluster.model.view import Disk, Etcd, Fault, Member, Service, View
 from cluster.rules import alarms, bootstrap
 from etcd.admin import peer_links, peer_port
+from etcd.datadir import inspection
 from etcd.faults import fault_reports
 from etcd.server import exit_reason, hold, service
 from hook.backups import fencing, initial_members
 from hook.certificates import clock_skew, trust_state
-from hook.context import repair_log
+from hook.context import repair_log, stamp_copy
 from hook.lifecycle.installed_releases import observe_releases
 from hook.reconcile import load_balancer, packet_loss, publish, served_data, transfers
 from machine import state_file
@@ -90,6 +91,7 @@ class Observer:
     def _observe(self, leader: bool, recover: str | None) -> View:
         """Return the view without the facts that only the remote has."""
         node = self._node
+        stamp_copy.save(node)
         etcd = observe_etcd(node, ready=node.ready, moving=node.move_to is not None)
         # Read Juju's units after etcd's members. In the opposite order, a member that has just
         # joined could be mistaken for a member whose unit was removed.
@@ -321,6 +323,8 @@ def _diagnose_failure(node: Node, etcd: Etcd) -> ExitReason | None:
 
     The data is reported as damaged only if the member list or a check of the disk confirms it.
     """
+    if inspection.has_damaged_ids(node.root.etcd_dir):  # `check-data.sh` may have refused it.
+        return exit_reason.DAMAGED_WAL
     failure = exit_reason.read_last_failure()
     if failure is None or not failure.blames_data:
         return failure

@@ -352,6 +352,7 @@ def _pending_among_reported(view: View, record: Rotation) -> list[str]:
 _ROTATIONS = ("rotate", "rotate", "add", "silence", "heal", "leader", "wait", "wait")
 
 FOCUS = {
+    "recovers from data that was replaced by hand": check.BY_HAND,
     "takes no last backup": ("remove",),
     "trusts the generation in a manifest": check.TOTAL_LOSS,
     "ignores a cluster's only backup": check.TOTAL_LOSS,
@@ -436,6 +437,10 @@ FOCUS = {
 
 BUGS: dict[str, tuple[Callable[[], Any], Any]] = {
     "bootstraps again on a wiped disk": (contextlib.nullcontext, _forget_last_started),
+    "recovers from data that was replaced by hand": (
+        lambda: _patch(queries.has_foreign_data, lambda *_: False),
+        planner.plan,
+    ),
     "bootstraps as the only member": (contextlib.nullcontext, _bootstrap_alone),
     "recovers from the oldest disk": (contextlib.nullcontext, _prefer_oldest_disk),
     "recovers although the majority is only unreachable": (

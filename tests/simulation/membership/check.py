@@ -496,6 +496,27 @@ class History:
             self.fault(f"break {machine.name}")
             machine.broken, machine.running, machine.failed = "corrupt", False, True
 
+    def op_etcdutl(self) -> None:
+        """Stop etcd, replace its data with `etcdutl snapshot restore`, and try to start it."""
+        if machine := self.pick():
+            self.replace_by_hand(machine)
+
+    def op_etcdutl_all(self) -> None:
+        for machine in self.world.machines.values():
+            if machine.up:
+                self.replace_by_hand(machine)
+
+    def replace_by_hand(self, machine: simulator.Machine) -> None:
+        old = machine.current
+        if old is None or old.foreign:
+            return
+        self.fault(f"etcdutl on {machine.name}")
+        new = simulator.Data(old.token, -1, 0, (), old.content)
+        new.name, new.number, new.blocks_clients = old.name, old.number, old.blocks_clients
+        new.foreign, new.base = True, old.base
+        machine.lost, machine.current = old, new
+        machine.broken, machine.running, machine.failed = "corrupt", False, True
+
     def op_alarm(self) -> None:
         machine = self.pick()
         if machine and machine.running and machine.current is not None:
@@ -680,7 +701,7 @@ class History:
             for m in world.machines.values()
             if m.current
             and m.alive
-            and m.broken != "corrupt"
+            and (m.broken != "corrupt" or m.current.foreign)
             and not m.corrupt
             and (token is None or m.current.token == token)
         ]
@@ -725,7 +746,7 @@ def quick(view: View) -> Plan:
 VERBS = sorted(
     {name[3:] for name in dir(History) if name.startswith("op_")}
     - {"release", "downgrade", "hang", "diverge", "back_up", "lose_all", "lose_restored"}
-    - {"move", "refresh"}
+    - {"move", "refresh", "etcdutl", "etcdutl_all"}
 )
 """The default events of a history: the names of the `op_` methods."""
 UPGRADES = (
@@ -746,6 +767,11 @@ TOTAL_LOSS = (
     *("force_remove", "add", "leader", "silence", "heal"),
 )
 """Events for histories in which all data is lost after restores, recoveries and backups."""
+BY_HAND = (
+    *("etcdutl", "etcdutl", "etcdutl_all", "abandon", "force_remove", "kill", "revive", "stale"),
+    *("restore", "recover", "add", "remove", "leader", "wait", "wait", "reboot_all"),
+)
+"""Events for histories in which an operator replaces data with etcd's own tools."""
 
 
 def play(
@@ -766,6 +792,8 @@ def verbs_of(seed: int) -> tuple[str, ...]:
     """Return the default events for a seed. Some histories focus on one kind of event."""
     if seed % 20 == 2:
         return TOTAL_LOSS
+    if seed % 20 == 13:
+        return BY_HAND
     if seed % 20 == 3:
         return ROUTES
     if seed % 20 == 1:

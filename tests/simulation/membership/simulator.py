@@ -154,6 +154,7 @@ class Data:
         "blocks_clients",
         "content",
         "fenced",
+        "foreign",
         "index",
         "made_by",
         "member",
@@ -179,6 +180,7 @@ class Data:
         self.blocks_clients = False  # client access is blocked
         self.returned = False  # its disk came back after its unit had reported it lost
         self.fenced = UNFENCED
+        self.foreign = False  # an operator has put it under the stamp of other data
 
     def copy(self) -> Data:
         data = Data(self.token, self.member, self.index, self.members, self.content)
@@ -590,7 +592,7 @@ class World:
         self.check_trust()
         data = machine.current
         machine.held = machine.hold and data is not None and data.blocks_clients
-        if data is None or machine.broken == "corrupt":
+        if data is None or data.foreign or machine.broken == "corrupt":
             machine.running, machine.failed = False, True
             return
         self.check_release(machine, data)
@@ -879,6 +881,16 @@ class World:
 
     def disk(self, machine: Machine, facts: bool) -> Disk:
         data = machine.current
+        if data is not None and data.foreign:
+            found = DiskFacts(9, data.index, data.revision) if facts else None
+            return Disk(
+                *(data.token, tuple(machine.prepared), tuple(machine.retained), found),
+                broken="it was replaced by hand",
+                finished=machine.finished,
+                member=data.name,
+                blocks_clients=data.blocks_clients,
+                foreign=True,
+            )
         return Disk(
             data.token if data else None,
             tuple(machine.prepared),
@@ -1295,12 +1307,12 @@ class World:
             return
         self.token_used(step.proposal.token)
         if step.proposal.source is generation.Source.SURVIVOR and self.recover is None:
-            self.check_survivor(step.proposal)
+            self.check_survivor(hook, step.proposal)
         automatic = step.proposal.source is generation.Source.BACKUP and hook.proposal is None
         if automatic and hook.generation == self.generation:
             self.check_recovery_source(step.proposal.detail)
 
-    def check_survivor(self, proposal: Generation) -> None:
+    def check_survivor(self, hook: Hook, proposal: Generation) -> None:
         """Check that an automatic recovery uses the newest disk, and that no quorum remains."""
         if self.generation is None:
             return
@@ -1313,6 +1325,10 @@ class World:
         best = max((d.index for d in here if d.token == token), default=0)
         if chosen is None or chosen.token != token:
             return  # The data was lost after the observation, so preparing it will fail.
+        if chosen.foreign and hook.view.unit(machine.name).foreign:
+            raise Violation("automatic recovery from data that was replaced by hand")
+        if chosen.foreign:
+            return  # It was replaced after its unit's last report.
         if chosen.index < best:
             raise Violation("recovery from a disk that is not the newest")
         newest = max(datas, key=lambda d: d.index)
@@ -1465,6 +1481,8 @@ class World:
         g = self.committed(machine.current.token)
         if hook.generation is None or machine.current.token != hook.generation.token:
             raise Violation("started data of another generation")
+        if hook.view.disk.foreign:
+            raise Violation("started data that was replaced by hand")
         machine.last_started = hook.generation.number
         machine.serves, machine.current.fenced = hook.generation.number, UNFENCED
         del g

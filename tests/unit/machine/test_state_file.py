@@ -153,7 +153,7 @@ OTHER_FILES = {
     " https.get trust_check peer_server._check_not_revoked peer_transfer.fetch process._prepared",
     "what the start script writes": "service.needs_restart",
     "data, archives and reports": "dry_run._copy recorder.put unpacker._scan_zip"
-    " diff.create_private report_sections",
+    " diff.create_private report_sections ownership.may_hold_data",
     "locks": "hook_lock drain.collect_requests drain._open_request",
     "declared, but appended to or opened by descriptor": "journal.append root.fence",
 }

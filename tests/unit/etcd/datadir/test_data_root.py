@@ -388,3 +388,51 @@ def test_data_on_root_disk_must_move_to_attached_storage(tmp_path):
     assert data_root.locate_data(machine, storage) == (storage, None)
     (machine / "current").mkdir(parents=True)
     assert data_root.locate_data(machine, storage) == (machine, storage)
+
+
+def leave_copies(folder):
+    """Leave a data directory and a snapshot, as an operator does before a restore by hand."""
+    (folder / "etcd.old/member/snap").mkdir(parents=True)
+    for name in ("etcd.old/member/snap/db", "snapshot.db"):
+        (folder / name).write_bytes(b"\xff the only copy")
+
+
+def count_copies(root):
+    return sum(
+        path.is_file() and b"the only copy" in path.read_bytes() for path in root.path.rglob("*")
+    )
+
+
+def test_ownership_change_keeps_an_operators_copies(root):
+    root.create_current(ONE)
+    for folder in (root.current, root.kept_dir):
+        leave_copies(folder)
+        folder.chmod(0o755)  # `chown -R` has the same effect, but needs root.
+    assert root.reclaim_ownership() and count_copies(root) == 4
+
+
+@pytest.mark.parametrize("restore", [False, True])
+def test_new_data_replaces_no_copies(root, restore):
+    root.create_current(ONE)
+    leave_copies(root.current)
+    assert root.inspect_disk().stray == str(root.current / "etcd.old/member")
+    prepare(root, TWO)
+    root.adopt_prepared(TWO.token) if restore else root.create_current(TWO)
+    assert root.stamp() == TWO and count_copies(root) == 2
+    assert root.inspect_disk().retained == (), "no rollback may use that folder"
+
+
+def test_restore_over_an_emptied_directory_keeps_local_snapshots(root):
+    root.create_current(ONE)
+    leave_copies(root.path / data_root.LOCAL_SNAPSHOTS)
+    prepare(root, TWO)
+    assert root.adopt_prepared(TWO.token) and count_copies(root) == 2
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can change a file's owner")
+def test_file_that_root_has_written_is_given_to_etcd(tmp_path):
+    root = DataRoot(tmp_path / "etcd", owner="nobody")
+    database = root.create_current(ONE) / "db"
+    database.write_text("defragmented by root")
+    assert root.chown_to_etcd() and database.owner() == "nobody"
+    assert not root.chown_to_etcd()
