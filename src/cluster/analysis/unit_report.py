@@ -159,7 +159,8 @@ def observed_voters(
     """Return the current voters, or `before` if no quorum responds.
 
     A member that has no name yet is identified by its peer URL. The old members of a takeover are
-    left out: they have no unit names, and no recovery uses the list while they exist.
+    left out: they have no unit names, and no recovery uses the list while they exist. A voter
+    that was added by hand under another kind of name is left out too: the databag cannot hold it.
     """
     if etcd.members is None or committed is None:
         return before
@@ -170,7 +171,9 @@ def observed_voters(
         if not m.learner
         and not (committed.has_old_members and queries.is_old_member(m, application, units))
     ]
-    return KnownVoters(tuple(sorted(filter(None, names))), committed.token)
+    return KnownVoters(
+        tuple(sorted(filter(generation.UNIT_NAME.fullmatch, names))), committed.token
+    )
 
 
 def _unit_at(member: Member, units: Sequence[Unit]) -> str:

@@ -303,6 +303,9 @@ def _build(kind: type[_D], values: Mapping[str, Any]) -> _D:
     return kind(**{name: values[name] for name in kind.__struct_fields__ if name in values})
 
 
+UNIT_NAME = re.compile(r"[a-z0-9-]{1,100}/[0-9]{1,9}")
+
+
 def member_name(unit: str) -> str:
     """Return the etcd member name of a unit: `etcd-0` for `etcd/0`."""
     return unit.replace("/", "-")

@@ -11,7 +11,7 @@ import msgspec
 from msgspec import structs
 
 import errors
-from cluster.model.generation import Generation, detail_from_json, detail_to_json
+from cluster.model.generation import UNIT_NAME, Generation, detail_from_json, detail_to_json
 from cluster.model.role_record import RoleRecord
 from cluster.model.upgrade_record import Upgrade
 from cluster.model.view import Failure, RestartLock, Unit
@@ -128,7 +128,7 @@ def _read_detail(raw: Mapping[str, object]) -> dict[str, str]:
     if "reason" in fields:
         fields["reason"] = untrusted.printable(fields["reason"], 4096)
     for name, value in fields.items():
-        if not value.isprintable() or (name == "unit" and not _UNIT_PATTERN.fullmatch(value)):
+        if not value.isprintable() or (name == "unit" and not UNIT_NAME.fullmatch(value)):
             raise InputError(f"field {name} is invalid")
     return fields
 
@@ -176,8 +176,7 @@ _MAX_UNIT_LENGTH = 64 * 1024  # characters in a unit's state
 _ADDRESS = r"https://(\[[0-9A-Fa-f:.]{2,45}\]|[A-Za-z0-9._-]{1,253}):[0-9]{1,5}"
 _URL = codec.Form(re.compile(_ADDRESS))
 _TOKEN = codec.Form(re.compile(r"[A-Za-z0-9_.-]{1,64}"))
-_UNIT_PATTERN = re.compile(r"[a-z0-9-]{1,100}/[0-9]{1,9}")
-_UNIT_NAME = codec.Form(_UNIT_PATTERN)
+_UNIT_FORM = codec.Form(UNIT_NAME)
 
 
 def _or_empty(form: codec.Form) -> codec.Form:
@@ -209,7 +208,7 @@ _UNIT = codec.Codec(
         "retained": _or_empty(_TOKEN),
         "of": _or_empty(_TOKEN),
         "reason": codec.Form(sanitize=True),
-        "voters": _UNIT_NAME,
+        "voters": _UNIT_FORM,
         "voters_of": _or_empty(_TOKEN),
         "known_token": _or_empty(_TOKEN),
         "options": _or_empty(_TOKEN),
@@ -242,7 +241,7 @@ _UNIT = codec.Codec(
 )
 _GENERATION = codec.Codec(
     Generation,
-    {"token": _TOKEN, "unit": _UNIT_NAME, "peer_url": _URL, "version": _TOKEN},
+    {"token": _TOKEN, "unit": _UNIT_FORM, "peer_url": _URL, "version": _TOKEN},
     without=("detail",),
     names={"initial_members": "founders"},
 )

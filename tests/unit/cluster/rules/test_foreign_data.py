@@ -49,10 +49,18 @@ def test_stray_data_is_offered_when_no_unit_has_any():
     assert "restore path=/var/lib/etcd/member dry-run=true" in found.message
 
 
-def test_default_peer_url_of_etcdutl_keeps_the_databag_readable():
-    seen = etcd(0, replace(member(0), peer_urls=("http://localhost:2380",)))
+@pytest.mark.parametrize(
+    "listed",
+    [
+        [replace(member(0), peer_urls=("http://localhost:2380",))],  # etcdutl's default
+        [member(0), replace(member(1), name="Added_by.hand")],
+    ],
+)
+def test_members_from_etcds_tools_keep_the_databag_readable(listed):
+    seen = etcd(0, *listed)
+    voters = unit_report.observed_voters(seen, view().generation, view().units, KnownVoters())
     report = unit_report.describe_unit(
-        *(Unit("etcd/0"), seen, Disk(token="one"), unit_report.LocalFacts(KnownVoters())),
+        *(Unit("etcd/0"), seen, Disk(token="one"), unit_report.LocalFacts(voters)),
         committed=view().generation,
         proposal=None,
         quorum_wait=60,
