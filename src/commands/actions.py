@@ -36,7 +36,8 @@ def run_action(
             results = _run(host, function or registry.load(name))
             event.set_results(action_base.format_results(results))
     except action_base.EXPECTED_ERRORS as error:
-        event.fail(untrusted.printable(disks.explain(error)))
+        message = parameters.shorten_values(disks.explain(error), event.params.values())
+        event.fail(untrusted.printable(message))
 
 
 def _replacing_tarball(

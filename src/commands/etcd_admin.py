@@ -8,7 +8,7 @@ import json
 import os
 import pathlib
 import sys
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NoReturn
 
 import errors
 import progress
@@ -51,6 +51,7 @@ _START_WAIT = 20.0  # seconds to wait for etcd to be ready after a restart
 _CHARM_TIMEOUT = 600.0
 # The number of times that the charm reads or writes a whole snapshot file to copy and verify it.
 _PASSES = 6
+_LONGEST_USAGE_ERROR = 600  # characters; enough for the list of all commands
 _INTERRUPTED = 130  # the shell's exit code for Ctrl-C
 _SHARED = (
     "alarm-disarm", "alarm-list", "defrag", "delete-backup", "diff-backup", "endpoint-status",
@@ -256,9 +257,17 @@ def _parse_reply(printed: str) -> dict[str, Any]:
     return reply["results"]
 
 
+class _Parser(argparse.ArgumentParser):
+    """A parser whose errors do not repeat a long argument."""
+
+    def error(self, message: str) -> NoReturn:
+        message = parameters.shorten_values(message, re.split(r"[\s'=]", message))
+        super().error(untrusted.printable(message, _LONGEST_USAGE_ERROR))
+
+
 def build_parser() -> argparse.ArgumentParser:
     """Return the argument parser for the registered commands."""
-    top = argparse.ArgumentParser(prog="etcd-admin", description=__doc__)
+    top = _Parser(prog="etcd-admin", description=__doc__)
     _add_output(top, "table")
     parsers = {"": top}
     menus: dict[str, Any] = {}
@@ -362,7 +371,8 @@ def main(argv: Sequence[str] | None = None) -> int:
         with progress_bar.reporting():
             result = _run_command(args)
     except (errors.Error, OSError) as error:
-        sys.stderr.write(f"etcd-admin: {untrusted.printable(disks.explain(error))}\n")
+        message = parameters.shorten_values(disks.explain(error), vars(args).values())
+        sys.stderr.write(f"etcd-admin: {untrusted.printable(message)}\n")
         return 1
     except KeyboardInterrupt:
         sys.stderr.write("etcd-admin: interrupted. An operation that has started may continue\n")

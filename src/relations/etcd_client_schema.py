@@ -15,6 +15,7 @@ import msgspec
 
 from machine import untrusted
 from machine.untrusted import InputError
+from relations.fields import read_field
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
@@ -22,7 +23,6 @@ if TYPE_CHECKING:
     from cluster.access.model import Rejection
 
 MAX_REQUESTS = 16  # on one relation
-_MAX_BYTES = 1 << 20
 _MAX_SALT = 256  # characters
 _PREFIX_KEYS = ("resource", "prefix", "database", "subject", "topic", "index", "plugin-url")
 _REQUEST_ID = re.compile(r"[A-Za-z0-9]{1,64}")
@@ -89,18 +89,18 @@ def parse_requests(bag: Mapping[str, str]) -> list[RawRequest]:
         InputError: the databag is malformed. The message says how.
     """
     if is_v1(bag):
-        return _parse_v1(bag.get("requests") or "[]")
+        return _parse_v1(read_field(bag, "requests") or "[]")
     if bag.get("version", "v0") != "v0":
         raise InputError("only versions v0 and v1 of the interface are supported")
     if not bag.get("prefix"):
         return []
-    listed = untrusted.json_list(bag.get("requested-secrets") or "[]", 100)
+    listed = untrusted.json_list(read_field(bag, "requested-secrets") or "[]", 100)
     return [
         RawRequest(
             "",
-            bag["prefix"],
-            secret=bag.get("secret-mtls", ""),
-            inline_certificate=bag.get("mtls-cert", ""),
+            read_field(bag, "prefix"),
+            secret=read_field(bag, "secret-mtls"),
+            inline_certificate=read_field(bag, "mtls-cert"),
             secret_fields=frozenset(field for field in _SECRET_FIELDS if field in listed),
         )
     ]
@@ -108,7 +108,7 @@ def parse_requests(bag: Mapping[str, str]) -> list[RawRequest]:
 
 def _parse_v1(text: str) -> list[RawRequest]:
     requests: dict[str, RawRequest] = {}
-    for item in untrusted.json_list(text, MAX_REQUESTS, _MAX_BYTES):
+    for item in untrusted.json_list(text, MAX_REQUESTS):
         if not isinstance(item, dict):
             raise InputError("each request must be a JSON object")
         fields = cast("dict[str, Any]", item)
@@ -210,7 +210,7 @@ def decode_handled(unit_bag: Mapping[str, str], request_id: str) -> dict[str, An
     emits the event for that answer. Juju stores the field only if that hook succeeds.
     """
     try:
-        data = untrusted.json_object(unit_bag.get("data", "{}"), _MAX_BYTES)
+        data = untrusted.json_object(read_field(unit_bag, "data"))
     except InputError:
         return {}
     handled = data.get(request_id) if request_id else data

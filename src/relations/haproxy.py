@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, cast
 import ops
 
 from cluster.analysis.routing import Pool
-from relations import liveness
+from relations import fields, liveness
 from values import addresses
 from values.invalid import InvalidValueError
 
@@ -127,7 +127,7 @@ def _parse_endpoint(entry: str, default_port: int) -> str:
 def _read(bag: Mapping[str, str], key: str) -> Any:
     """Return a decoded value, or None if it is missing or malformed."""
     with contextlib.suppress(ValueError, RecursionError):
-        return json.loads(bag.get(key, "null"))
+        return json.loads(fields.read_or_ignore(bag, key) or "null")
     log.warning("Ignoring the key %s of the relation %s, because it is not JSON", key, ENDPOINT)
     return None
 

@@ -22,7 +22,7 @@ from backup.remote.error_map import RemoteError
 from backup.remote.selection import Choice, RemoteState
 from machine import untrusted
 from machine.untrusted import InputError
-from relations import liveness, s3_attributes
+from relations import fields, liveness, s3_attributes
 from tls import certificate
 
 if TYPE_CHECKING:
@@ -34,6 +34,11 @@ log = logging.getLogger(__name__)
 
 ENDPOINT = "s3-credentials"
 _SECRETS = ("access-key", "secret-key")
+_FIELDS = (
+    *_SECRETS,
+    *("bucket", "endpoint", "region", "path", "s3-uri-style", "s3-api-version", "storage-class"),
+    *("attributes", "tls-ca-chain", "delete-older-than-days"),
+)
 
 
 class S3:
@@ -148,8 +153,9 @@ def read(given: dict[str, str], provider: str) -> Choice:
         return Choice(
             RemoteState.INVALID, message=f"{provider} provides no bucket. Set its bucket option"
         )
-    attributes = s3_attributes.parse(given.get("attributes", ""))
     try:
+        given = {key: fields.read_field(given, key) for key in _FIELDS}
+        attributes = s3_attributes.parse(given["attributes"])
         settings = remote_settings.from_s3(
             remote_settings.S3Settings(
                 bucket=given["bucket"],
@@ -205,8 +211,6 @@ def _chain(text: str) -> tuple[str, ...]:
     text = text.strip()
     if not text or text in ("[]", "null", '""'):
         return ()
-    if len(text) > certificate.MAX_PEM_BYTES:
-        raise ValueError("tls-ca-chain is too long")
     raw: Any = text
     if text.startswith(("[", '"')):
         try:

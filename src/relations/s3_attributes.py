@@ -11,7 +11,6 @@ from machine import untrusted
 from machine.untrusted import InputError
 
 _MAX_HEADERS = 100
-_MAX_LENGTH = 16 * 1024  # characters; S3 allows 8 KiB of headers
 _NAME = r"[A-Za-z][A-Za-z0-9_.-]{0,127}"
 _HEADER = re.compile(rf"({_NAME})\s*[=:](.*)", re.DOTALL)
 # A comma may also be part of a value, as in `Cache-Control=no-cache,max-age=0`.
@@ -91,8 +90,6 @@ def _read_headers(text: str) -> tuple[dict[str, str], list[str]]:
     ]
     if text in ("", "null", '""'):
         return {}, []
-    if len(text) > _MAX_LENGTH:
-        return {}, ["The s3 relation's attributes are too long, and are ignored."]
     if text.startswith("["):
         try:
             entries = [str(entry) for entry in untrusted.json_list(text, _MAX_HEADERS)]

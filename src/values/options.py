@@ -70,6 +70,8 @@ class Option(msgspec.Struct, frozen=True):
         try:
             if isinstance(value, str):
                 lengths.check(value, self.max_length)
+                if "-----BEGIN " in value:  # A parser might quote a line of a private key.
+                    raise InvalidValueError("It holds PEM, which belongs in a Juju secret")
             return parser(value)
         except InvalidValueError as error:
             shown = quote(value) if isinstance(value, str) else value

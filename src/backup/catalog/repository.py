@@ -30,6 +30,7 @@ from backup.catalog.signing import Keys
 from backup.remote import error_map, rclone
 from backup.remote.error_map import RemoteError
 from machine import files
+from values.invalid import quote
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Sequence
@@ -51,7 +52,7 @@ def folder(
     if cluster_name:
         if not _FOLDER.fullmatch(cluster_name):
             raise ValueError(
-                f"cluster-name {cluster_name!r} is invalid. Use letters, digits, '.', '_' and "
+                f"cluster-name {quote(cluster_name)} is invalid. Use letters, digits, '.', '_' and "
                 "'-', with '/' between names, and start each name with a letter or digit"
             )
         return cluster_name

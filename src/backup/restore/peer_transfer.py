@@ -90,7 +90,7 @@ class Share(msgspec.Struct, frozen=True):
             "Type": "exec",  # systemd-run then waits until the file is open
             "DynamicUser": "yes",
             "SupplementaryGroups": "etcd",  # the group that may read the certificate and its key
-            "StandardInput": f"file:{self.file.absolute()}",
+            "StandardInput": f"file:{self.file.resolve()}",  # systemd rejects `..`
             "RuntimeMaxSec": f"{seconds:.0f}",
             "MemoryMax": "128M",
             "TasksMax": "64",

@@ -18,14 +18,16 @@ from typing import TYPE_CHECKING, Any, TypeAlias, cast
 import yaml
 
 import errors
-from values import choices, unit_paths
+from values import choices, lengths, unit_paths
 from values.invalid import InvalidValueError, quote
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Iterable, Mapping
 
 Schema: TypeAlias = "Mapping[str, Any]"
 
+MAX_NUMBER = 2**64 - 1  # A member's ID has 64 bits.
+_LONGEST_REPEATED = 200  # characters of a value that an error may repeat
 _ACTIONS = pathlib.Path(__file__).resolve().parents[3] / "actions.yaml"
 # A relative path for output is left to be rejected: it probably means the operator's own machine.
 _PATH_READERS = {
@@ -36,7 +38,7 @@ _PATH_READERS = {
 
 
 class ParameterError(errors.Error):
-    """A parameter is empty, or is not one of its choices. Nothing was changed."""
+    """A parameter is empty, is too long, or is not one of its choices. Nothing was changed."""
 
 
 @functools.cache
@@ -68,8 +70,10 @@ def read(declared: Mapping[str, Schema], given: Mapping[str, Any]) -> dict[str, 
     parameter that accepts a string is always a string.
 
     Raises:
-        ParameterError: a parameter is empty, or is not one of its choices.
+        ParameterError: a parameter is empty, is too long, or is not one of its choices.
     """
+    for name, value in given.items():
+        _check_size(name, value, declared.get(name))
     values = {
         name: value for name, value in given.items() if not _is_empty(value, declared.get(name))
     }
@@ -104,6 +108,32 @@ def as_keywords(declared: Mapping[str, Schema], values: Mapping[str, Any]) -> di
         for name, schema in declared.items()
         if name in values and not is_output_format(name, schema)
     }
+
+
+def shorten_values(message: str, given: Iterable[Any]) -> str:
+    """Return an error message in which each long value of a parameter is cut short."""
+    texts = [str(item) for value in given for item in _as_list(value)]
+    for text in sorted(texts, key=len, reverse=True):
+        if len(text.strip()) > _LONGEST_REPEATED:
+            for form in (repr(text), text, text.strip()):
+                message = message.replace(form, quote(text))
+    return message
+
+
+def _check_size(name: str, value: Any, schema: Schema | None) -> None:
+    """Raise ParameterError if a text or a list is too long, or a number is too large."""
+    is_list = schema is not None and "array" in types(schema)
+    try:
+        text = ",".join(map(str, _as_list(value)))
+        lengths.check(text, lengths.LIST if is_list else lengths.VALUE)
+    except InvalidValueError as error:
+        raise ParameterError(
+            f"Nothing was changed, because {name} is too long. {error}"
+        ) from error
+    if isinstance(value, (int, float)) and not abs(value) <= MAX_NUMBER:
+        raise ParameterError(
+            f"Nothing was changed, because {name} is too large. Use at most {MAX_NUMBER}"
+        )
 
 
 def _is_empty(value: Any, schema: Schema | None) -> bool:

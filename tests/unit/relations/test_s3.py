@@ -196,7 +196,6 @@ def test_kms_key_implies_kms_encryption():
         {"attributes": "{"},
         {"attributes": "5"},
         {"attributes": "[5"},
-        {"attributes": "a=" + "b" * 20_000},
         {"attributes": '["x-amz-server-side-encryption: rot13"]'},
         {"attributes": '["x-amz-acl=private\\ntype = sftp"]'},
         {"attributes": '["x-amz-meta-a=b\\r\\nHost: c"]'},
