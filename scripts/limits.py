@@ -5,11 +5,16 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from backup import schedule, verify
 from backup.admin.undelete import past
+from backup.catalog import pins
 from backup.pitr import recovery_points
 from backup.remote import process as rclone_process
-from cluster.access import trust
+from backup.remote import settings as remote_settings
+from backup.restore import unpacker
+from cluster.access import admission, trust
 from cluster.analysis import data_gate, queries, revision_bump, routing
 from cluster.maintenance import policy as maintenance
 from cluster.maintenance import room
@@ -18,20 +23,26 @@ from cluster.model.view import Policy
 from cluster.rules import leave, restore, stalls
 from cluster.takeover import preconditions
 from cluster.upgrade import rollout
+from commands.diagnostics import check_machine, usage
+from commands.framework import action_base, parameters
 from etcd.admin import old_cluster
 from etcd.changelog import events, leases
 from etcd.release import dry_run
 from etcd.server import config_check
+from hook.context import settings
 from hook.lifecycle import installed_releases
 from hook.standby import orders
 from keeper.archiver import poller, spool
 from keeper.archiver import process as archiver
 from keeper.backups import verifier
 from machine import files
-from relations import etcd_client, etcd_client_schema
-from tls import client_archive
-from values import etcd_options
+from relations import etcd_client, etcd_client_schema, fields
+from tls import certificate, client_archive, pinning, revocation, scrapers
+from values import addresses, etcd_options, extra_settings, lengths, sans
 from values.durations import DAY, HOUR
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
 
 Rows = list[tuple[str, str]]
 
@@ -71,6 +82,55 @@ def platform() -> Rows:
             "Database size (`quota-backend-bytes`)",
             f"{size(quota[0])} to {size(quota[1])}. etcd recommends at most 8 GiB.",
         ),
+    ]
+
+
+def inputs() -> Rows:
+    """Return the limits on options, parameters and the data of other applications."""
+    declared = [*settings.OPTIONS.values(), settings._CLIENT_ADDRESS]
+    lists = sorted(each.name for each in declared if each.max_length == lengths.LIST)
+    schemas = [
+        each for name in parameters.declarations() for each in parameters.schemas(name).items()
+    ]
+    arrays = sorted({name for name, schema in schemas if "array" in parameters.types(schema)})
+    ranges = {
+        name: f"{schema['minimum']:,} to {schema['maximum']:,}"
+        for name, schema in sorted(schemas, key=lambda each: each[0])
+        if "maximum" in schema and name != "count"
+    }
+
+    def join(names: Iterable[str]) -> str:
+        return ", ".join(f"`{name}`" for name in names)
+
+    return [
+        (
+            "Any option, parameter or field of relation data that is not listed here",
+            f"{lengths.VALUE:,} characters, or a number up to {parameters.MAX_NUMBER:,}",
+        ),
+        (f"The options {join(lists)}", f"{lengths.LIST:,} characters"),
+        ("Entries in `certificate-extra-sans`", str(sans.MAX_ENTRIES)),
+        ("Entries in `client-address` or `take-over`", str(addresses.MAX_ENTRIES)),
+        ("Entries in `extra-settings`", str(extra_settings.MAX_SETTINGS)),
+        ("The secret in `rclone-config`", f"{remote_settings._MAX_CONFIG:,} characters"),
+        (
+            "Certificates in one field of `take-over-credentials`",
+            f"{certificate.MAX_PEM_BYTES:,} bytes",
+        ),
+        (f"The parameters {join(arrays)}", f"{lengths.LIST:,} characters for all patterns"),
+        *((f"The parameter `{name}`", limits) for name, limits in ranges.items()),
+        ("The parameter `count`", f"Up to {parameters.schemas('history')['count']['maximum']:,}"),
+        ("`duration` of `check-machine`", duration(check_machine.MAX_SECONDS)),
+        ("`sample` of `usage`", duration(usage.MAX_SAMPLE)),
+        ("`label` of `pin-backup`", f"{pins.MAX_LABEL} characters"),
+        (
+            "A packed snapshot",
+            f"{unpacker.MAX_ENTRIES:,} entries, in {unpacker.MAX_DEPTH} nested formats",
+        ),
+        *(
+            (f"The relation fields {join(names)}", f"{limit:,} characters")
+            for limit, names in fields.LIMITS.items()
+        ),
+        ("One result of an action", f"{action_base._MAX_RESULT_BYTES:,} bytes"),
     ]
 
 
@@ -270,8 +330,15 @@ def repairs() -> Rows:
 def certificates() -> Rows:
     """Return the limits on what clients may ask for."""
     return [
-        ("`validity-days` of a client certificate", f"Up to {client_archive.MAX_DAYS:,}"),
+        ("`common-name` of a client certificate", f"{client_archive.MAX_NAME_BYTES} bytes"),
+        ("Valid certificates for metrics", str(scrapers.MAX_CERTIFICATES)),
+        ("Revoked certificates that have not expired", f"{revocation._MAX_REVOKED:,}"),
         ("Key prefix of a client certificate", f"{client_archive.MAX_PREFIX_BYTES} bytes"),
+        ("Key prefix of an `etcd-client` request", f"{admission.MAX_PREFIX_BYTES} bytes"),
+        (
+            "Certificate of an `etcd-client` request",
+            f"{pinning.MAX_LEAF_BYTES:,} bytes, or {pinning.MAX_CHAIN_BYTES:,} with its chain",
+        ),
         ("Requests on one `etcd-client` relation", str(etcd_client_schema.MAX_REQUESTS)),
         (
             "Suspended or removed cross-model `etcd-client` relations that keep their secrets",
@@ -282,6 +349,7 @@ def certificates() -> Rows:
 
 SECTIONS = (
     ("etcd", ("Subject", "Limit"), platform),
+    ("Input", ("Subject", "Limit"), inputs),
     ("Disk space", ("Operation", "Free space needed on the unit"), disk_space),
     ("Backups and the archive", ("Subject", "Limit"), backups),
     ("Timeouts", ("Wait", "Time"), timeouts),

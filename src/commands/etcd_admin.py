@@ -7,6 +7,7 @@ import contextlib
 import json
 import os
 import pathlib
+import re
 import sys
 from typing import TYPE_CHECKING, Any, NoReturn
 

@@ -198,7 +198,7 @@ def _unapplied_settings(given: Mapping[str, str]) -> Generator[str]:
         age = f"{days}d" if days.isascii() and days.isdigit() and len(days) < 8 else "DAYSd"
         yield (
             "The s3 relation's delete-older-than-days is not applied. To delete backups by age, "
-            f"add age={age} to backup-retention."
+            f"set backup-retention to age={age}."
         )
 
 

@@ -12,6 +12,7 @@ import yaml
 from ops import testing
 
 import errors
+from backup.remote import selection
 from backup.remote.selection import RemoteState
 from commands import etcd_admin
 from commands.framework import parameters, registry
@@ -72,6 +73,12 @@ def test_error_names_only_a_few_extra_settings(word):
 )
 def test_error_repeats_no_secret_that_was_pasted_into_an_option(name, pasted):
     assert "hunter2" not in describe_refusal(name, pasted)
+
+
+@pytest.mark.parametrize("form", ["{}", "{}:bucket"])
+def test_error_repeats_no_long_remote(form):
+    found = selection.choose(selection.OFF, form.format("q" * 4000), "[store]\ntype = local\n")
+    assert found.state is RemoteState.INVALID and "q" * 100 not in found.message
 
 
 @pytest.mark.parametrize(("action", "name", "kind"), [p for p in PARAMETERS if p[2] in HUGE])

@@ -52,8 +52,8 @@ def folder(
     if cluster_name:
         if not _FOLDER.fullmatch(cluster_name):
             raise ValueError(
-                f"cluster-name {quote(cluster_name)} is invalid. Use letters, digits, '.', '_' and "
-                "'-', with '/' between names, and start each name with a letter or digit"
+                f"cluster-name {quote(cluster_name)} is invalid. Use letters, digits, '.', '_' "
+                "and '-', with '/' between names, and start each name with a letter or digit"
             )
         return cluster_name
     return f"{model}-{model_uuid[:8]}/{application}"

@@ -17,6 +17,7 @@ from backup.remote.error_map import RemoteError
 from machine import codec, untrusted
 from machine.untrusted import InputError
 from tls import certificate
+from values.invalid import quote
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -388,17 +389,19 @@ def _path_problem(path: str, sections: config_text.Sections) -> str:
         return problem
     name, colon, below = path.partition(":")
     if not colon:
-        return f"backup-remote {path!r} must have the form name:path, or be an absolute path"
+        return f"backup-remote {quote(path)} must have the form name:path, or be an absolute path"
     if not name or "," in name:
         return "backup-remote must not contain rclone options. Put them in rclone-config"
     if name not in remotes:
+        name = untrusted.printable(name, 40)
         known = ", ".join(f"[{each[:40]}]" for each in list(remotes)[:_MAX_LISTED])
         problem = (
             f"backup-remote uses the remote {name}, but rclone-config has no section [{name}]"
         )
         return f"{problem}. It has {known}" if known else problem
     if remotes[name] in paths.BUCKET_TYPES and not below.strip("/"):
-        return f"backup-remote {path!r} has no bucket. Write {name}:BUCKET or {name}:BUCKET/FOLDER"
+        form = f"{name}:BUCKET or {name}:BUCKET/FOLDER"
+        return f"backup-remote {quote(path)} has no bucket. Write {form}"
     return ""
 
 
