@@ -128,7 +128,7 @@ def status_if_unchanged() -> str:
         mode_file.FILE.load()  # If it is missing or damaged, a full reconcile writes it.
         idle = FILE.load()
         report = maintenance_store.REPORT.read()
-        repaired = any(at >= idle.at for at in report.recoveries)
+        repaired = any(at >= idle.at for at in (*report.recoveries, report.unarchived_at))
         if repaired or maintenance_messages.needs_operator(report):
             return ""
         place = idle.place

@@ -221,9 +221,13 @@ def test_other_event_invalidates_idle_record(unit, monkeypatch):
     assert not fast_path.FILE.exists()
 
 
-def test_nospace_repair_needs_reconcile(unit, monkeypatch, tmp_path):
+@pytest.mark.parametrize("unarchived", [False, True])
+def test_nospace_repair_needs_reconcile(unit, monkeypatch, tmp_path, unarchived):
     """The alarm can come and go between two hooks, and the repair must still be recorded."""
-    report = MaintenanceReport(recoveries=(time.time() + 1,))
+    at = time.time() + 1
+    report = (
+        MaintenanceReport(unarchived_at=at) if unarchived else MaintenanceReport(recoveries=(at,))
+    )
     state_files.store(monkeypatch, tmp_path, maintenance_store.REPORT, report)
     assert fast_path.status_if_unchanged() == ""
 
