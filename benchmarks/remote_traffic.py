@@ -34,6 +34,7 @@ from benchmarks.support import counted_store
 from benchmarks.support.counted_store import BYTES
 from benchmarks.support.figures import MIB, Benchmark, Figure, log
 from functional import signing
+from keeper.archiver.start import Base
 from keeper.backups import verifier
 from keeper.backups.archive_pruner import ArchivePruner
 from keeper.standby import primary as primary_link
@@ -76,7 +77,8 @@ class _Run:
         update = updates.Update(1, "export", site.keys, _INTERVAL, "", (), os.urandom(1000))
         updates.upload(site.remote.child(archive_site.FOLDER), update)
         site.archiving.ensure(
-            structs.replace(site.config, archive_interval=0.01), site.back_up(verified=True)
+            structs.replace(site.config, archive_interval=0.01),
+            Base.from_manifest(site.back_up(verified=True)),
         )
         self._archive_write()
 

@@ -85,7 +85,7 @@ class ArchiverStatus(msgspec.Struct, frozen=True):
         text = "the archive has every change"
         since = backups.window_since
         verified = backups.archive_verified_at
-        if self.gap_end > backups.newest_revision:
+        if self.gap_end > backups.newest_revision or not backups.newest:
             text = "the archive's newest changes cannot be restored until the next backup"
             since = 0.0
         elif behind > 0:

@@ -39,21 +39,24 @@ def read_state(file: bbolt.File) -> AuthState:
     return AuthState(bbolt.auth_revision(file), enabled)
 
 
-def differs(client: Client, state: AuthState) -> bool:
-    """Return whether the auth state of a running cluster has changed since `state`.
+def read_current(client: Client) -> AuthState:
+    """Return the auth state of a running cluster.
 
-    Users and roles are compared only while authentication is enabled. When it is disabled they
-    have no effect, so the check is not worth the raft log entry that reading the auth revision
-    adds.
+    The auth revision is read only while authentication is enabled. When it is disabled, users and
+    roles have no effect, so they are not worth the raft log entry that the reading adds.
 
     Raises:
         errors.EtcdError: etcd does not respond.
     """
-    if client.auth_enabled() != state.enabled:
-        return True
-    if not state.enabled:
-        return False
-    return (client.auth_revision() or client.auth_revision_from_metrics()) > state.revision
+    if not client.auth_enabled():
+        return AuthState(0, False)
+    return AuthState(client.auth_revision() or client.auth_revision_from_metrics(), True)
+
+
+def differs(client: Client, state: AuthState) -> bool:
+    """Return whether the auth state has changed since `state`, as far as `read_current` shows."""
+    current = read_current(client)
+    return current.enabled != state.enabled or current.revision > state.revision
 
 
 def enable(path: pathlib.Path) -> None:

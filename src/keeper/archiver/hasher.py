@@ -29,16 +29,25 @@ _POLL_INTERVAL = 60.0  # seconds
 
 
 class Hasher:
-    """Passes each new hash of the cluster to `record`."""
+    """Passes each new hash of the cluster to `record`.
+
+    With `backup_due`, a backup is about to provide the first hash.
+    """
 
     def __init__(
-        self, cluster: worker.Cluster, cluster_id: int, record: Callable[[HashKV], object]
+        self,
+        cluster: worker.Cluster,
+        cluster_id: int,
+        record: Callable[[HashKV], object],
+        *,
+        backup_due: bool = False,
     ) -> None:
         self._cluster = cluster
         self._cluster_id = cluster_id
         self._record = record
         self._revision = 0  # of the last hash
-        self._due_at = 0.0  # the monotonic time from which the archiver needs its own hash
+        # The monotonic time from which the archiver needs its own hash.
+        self._due_at = time.monotonic() + INTERVAL if backup_due else 0.0
 
     def step(self) -> float:
         """Record a new hash if there is one, or if one is due. Return the seconds to wait."""

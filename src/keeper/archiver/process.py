@@ -110,7 +110,12 @@ class Archiver:
         self._leases = LeaseTracker(TTLFetcher(cluster.client().transport).fetch)
         self._endpoints = cluster.endpoints
         self._here = self._client.status(config.local)
-        self._hasher = hasher.Hasher(cluster, self._here.cluster_id, self._poller.add_hash)
+        self._hasher = hasher.Hasher(
+            cluster,
+            self._here.cluster_id,
+            self._poller.add_hash,
+            backup_due=not base.oldest_revision,
+        )
         self._stamp = source.UNKNOWN
         self._base = base
         self._last: int = 0  # the last revision that is uploaded or in the spool
@@ -226,7 +231,7 @@ class Archiver:
 
         Raises:
             errors.UnreachableError: a restore or a recovery has replaced the cluster. The keeper
-                starts another archiver once the new cluster has a backup.
+                starts another archiver for the new cluster.
         """
         config = self._config
         cluster_id = self._here.cluster_id

@@ -11,17 +11,21 @@ if TYPE_CHECKING:
 
     from backup.catalog.manifest import Manifest
     from backup.pitr.archive import Segment
+    from etcd.changelog.auth import AuthState
 
 MAX_LAG_REVISIONS = 20_000
 """If a watch is further behind, sending the missed changes costs etcd more than a snapshot."""
 
 
 class Base(NamedTuple):
-    """The newest sound backup. Keep the order: an earlier keeper passes these as a list.
+    """The newest sound backup, or the cluster just before its first backup.
+
+    Keep the order: an earlier keeper passes these as a list.
 
     Attributes:
         taken_at: its Unix time.
         auth_revision: 0 if it is unknown.
+        oldest_revision: the start of the backup's own history, or 0 if there is no backup yet.
     """
 
     revision: int
@@ -36,6 +40,14 @@ class Base(NamedTuple):
         auth = auth_history.state_of(manifest)
         oldest = manifest.oldest_revision
         return cls(manifest.revision, manifest.taken_at, auth.revision, oldest, auth.enabled)
+
+    @classmethod
+    def before_first_backup(cls, revision: int, now: float, auth: AuthState) -> Base:
+        """Return a base that any later backup continues.
+
+        A first backup can take minutes, and a busy cluster is then too far ahead to catch up.
+        """
+        return cls(revision, now, auth.revision, 0, auth.enabled)
 
 
 class ArchivePosition(NamedTuple):

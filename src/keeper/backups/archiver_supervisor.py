@@ -10,7 +10,6 @@ from msgspec import structs
 
 import background
 from backup import archiver_status, keeper_files
-from backup.catalog.manifest import Manifest
 from backup.pitr import journal
 from keeper.archiver import outbox
 from keeper.archiver.start import Base
@@ -58,10 +57,10 @@ class ArchiverSupervisor:
         """The status of this unit's archiver, or None if it should not be running."""
         return self._status.read() if self._process else None
 
-    def ensure(self, config: keeper_files.Config, base: Manifest | None) -> bool:
+    def ensure(self, config: keeper_files.Config, base: Base | None) -> bool:
         """Start, restart or stop the archiver. Return whether it was started.
 
-        The archiver can continue from `base`, the cluster's newest sound backup. None stops it.
+        The archiver can continue from `base`. None stops it.
         """
         if self._process and self._process.is_replaced:  # The archiver did not exit by a fault.
             self.close()
@@ -79,9 +78,7 @@ class ArchiverSupervisor:
             self._wanted_since = self._clock.time()
         if base is None or wanted is None:
             return False
-        self._process = self._etcd.start_archiver(
-            wanted, Base.from_manifest(base), self._status.path
-        )
+        self._process = self._etcd.start_archiver(wanted, base, self._status.path)
         self._started_at = self._clock.monotonic()
         self._config = config
         log.info("Started the archiver on this unit")

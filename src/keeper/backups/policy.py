@@ -116,13 +116,13 @@ class Supervise(msgspec.Struct, frozen=True):
     """Start or stop the work that runs in the background.
 
     Attributes:
-        archive_from: the backup that the archiver can continue, or None to stop the archiver.
+        archives: this unit runs the archiver.
         verifies: a running verification may continue.
         copies: this unit copies to the secondary remote, rather than only listing it.
         uploads: segments that an earlier archiver left on this unit may be uploaded.
     """
 
-    archive_from: Manifest | None
+    archives: bool
     verifies: bool
     copies: bool
     uploads: bool
@@ -241,7 +241,7 @@ def next_step(view: BackupView) -> Step:
     folder = view.folder
     if folder is None or (ListFolder not in view.done and _is_listing_due(view, folder)):
         return ListFolder()
-    if not view.done or view.done[-1] is ListFolder:
+    if not view.done or view.done[-1] in (ListFolder, Claim):
         return _supervise(view, folder)
     if not view.poll.elected:
         return _follow(view, folder)
@@ -303,8 +303,9 @@ def _is_listing_due(view: BackupView, folder: Assessment) -> bool:
 def _supervise(view: BackupView, folder: Assessment) -> Supervise:
     writes = view.poll.elected and not folder.denial
     first = writes and not view.poll.rank
-    base = folder.newest if first else None
-    return Supervise(archive_from=base, verifies=writes, copies=first, uploads=not folder.denial)
+    # The archiver starts before the first backup, as soon as the folder names this cluster.
+    archives = first and (folder.newest is not None or folder.is_claimed)
+    return Supervise(archives=archives, verifies=writes, copies=first, uploads=not folder.denial)
 
 
 def _follow(view: BackupView, folder: Assessment) -> Step:
@@ -414,7 +415,8 @@ def _prune(view: BackupView, folder: Assessment) -> Step | None:
     if PruneArchive not in view.done:
         # Expired backups remain if the policy has changed, or if pruning ran out of time.
         left_over = Skip in view.done and view.status.overdue
-        hourly = view.archiver and view.now - view.timers.pruned_at > _PRUNING_INTERVAL
+        archiving = view.archiver and folder.newest
+        hourly = archiving and view.now - view.timers.pruned_at > _PRUNING_INTERVAL
         return PruneArchive() if BackUp in view.done or left_over or hourly else None
     expired = find_expired(view, folder)
     sweep = view.now - view.timers.swept_at > _PRUNING_INTERVAL
@@ -448,6 +450,4 @@ def _verify(view: BackupView, folder: Assessment) -> Step | None:
 
 
 def _wait(view: BackupView, folder: Assessment) -> Wait:
-    if BackUp in view.done:
-        return Wait(0.1)  # Start the archiver, which may have waited for this backup.
     return Wait(min(max(next_backup_at(view, folder) - view.now, 0.1), POLL_INTERVAL))

@@ -24,6 +24,7 @@ from backup.pitr import auth_history, journal
 from backup.remote.error_map import RemoteError
 from etcd.changelog import auth
 from etcd.client.api import Client
+from keeper.archiver.start import Base
 from keeper.backups import (
     changes,
     handover,
@@ -226,6 +227,7 @@ class BackupScheduler:
     def _open_folder(self, config: keeper_files.Config, cluster_id: int) -> BackupFolder:
         """Return the folder, and forget the previous one if the remote or the cluster changed."""
         if self._folder is None or not self._folder.is_for(config, cluster_id):
+            self._archiver.close()
             self._verifier.close()
             memories = self._status_file.with_name(keeper_files.FOLDERS.name)
             folder = BackupFolder(config, cluster_id, self._cache, memories, self._host)
@@ -294,7 +296,7 @@ class BackupScheduler:
     def _perform(self, step: Step, view: BackupView, folder: BackupFolder, client: Client) -> None:
         match step:
             case policy.Supervise():
-                self._supervise(step, view)
+                self._supervise(step, view, client)
             case policy.Skip():
                 if view.poll.elected:
                     log.info("Skipping the backup: nothing changed since %s", view.status.newest)
@@ -350,12 +352,19 @@ class BackupScheduler:
         folder.read(client)
         self._set_timers(listed_at=began)
 
-    def _supervise(self, step: policy.Supervise, view: BackupView) -> None:
+    def _supervise(self, step: policy.Supervise, view: BackupView, client: Client) -> None:
         assert view.folder  # noqa: S101
         config = view.config
         if not step.verifies:
             self._verifier.close()
-        if self._archiver.ensure(config, step.archive_from):
+        base = None
+        if step.archives and view.folder.newest:
+            base = Base.from_manifest(view.folder.newest)
+        elif step.archives and config.archive_interval:
+            base = Base.before_first_backup(
+                view.poll.revision, view.now, auth.read_current(client)
+            )
+        if self._archiver.ensure(config, base):
             self._set_timers(pruned_at=0.0)  # What the archive needs is unknown or out of date.
         if step.uploads:
             self._archiver.upload_leftovers(config)

@@ -19,6 +19,7 @@ from backup.restore import fetch
 from etcd.server import service
 from hook.backups.manager import Backups
 from hook.context.settings import Settings
+from keeper.archiver.start import Base
 from keeper.backups.archiver_supervisor import ArchiverSupervisor
 from support import fake_unit, keeper_config, waiting
 from support.any_record import replace
@@ -112,7 +113,9 @@ class Site:
         return manifest
 
     def start_archiver(self, base: Manifest, interval: float = 1.0) -> None:
-        self.archiving.ensure(replace(self.config, archive_interval=interval), base)
+        self.archiving.ensure(
+            replace(self.config, archive_interval=interval), Base.from_manifest(base)
+        )
         self.wait_for(lambda status: status.received)
 
     def wait_for(

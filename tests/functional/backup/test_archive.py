@@ -34,6 +34,7 @@ from etcd.offline import snapshot
 from etcd.server import temporary
 from etcd.server.temporary import TemporaryMember
 from etcd.storage import bbolt
+from keeper.archiver.start import Base
 from keeper.backups import verifier
 from keeper.backups.archive_pruner import ArchivePruner
 from keeper.backups.archiver_supervisor import ArchiverSupervisor
@@ -81,7 +82,7 @@ class Unit:
         )
 
     def begin(self, base: Manifest) -> None:
-        self.archiving.ensure(self._config, base)
+        self.archiving.ensure(self._config, Base.from_manifest(base))
 
     def prune(self, listing: Listing, since: float) -> frozenset[str]:
         config = replace(self._config, archive_retention=since)

@@ -18,6 +18,7 @@ from etcd.storage import bbolt
 from functional import minors
 from hook.backups import archive_tail
 from hook.backups.sources import RestoreSources
+from keeper.archiver.start import Base
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -145,7 +146,7 @@ def test_archiver_catches_up_on_large_writes_in_bounded_memory(site):
     base, value = site.back_up(), os.urandom(500 << 10)
     last = [site.online.put(f"/large/{number}", value) for number in range(200)][-1]
 
-    site.archiving.ensure(site.config, base)
+    site.archiving.ensure(site.config, Base.from_manifest(base))
     status = site.wait_for(lambda status: status.stored >= last or status.gap)
 
     memory = pathlib.Path(f"/proc/{site.archiving._process._process.pid}/status").read_text()

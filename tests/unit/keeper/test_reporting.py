@@ -10,6 +10,7 @@ import background
 import errors
 from backup import archiver_status, keeper_files, keeper_status
 from keeper import reporting
+from keeper.archiver.start import Base
 from keeper.backups.archiver_supervisor import ArchiverSupervisor
 from machine import juju_exec, processes
 from support import dead_process, keeper_config, memory_store, state_files
@@ -65,7 +66,7 @@ def crash_archiver(monkeypatch, times: int) -> ArchiverSupervisor:
     supervisor = ArchiverSupervisor(archiver_status.FILE.path)
     base = memory_store.add(memory_store.Store(), 0, 30)
     for _ in range(times + 1):
-        supervisor.ensure(keeper_config.build(archive_interval=10.0), base)
+        supervisor.ensure(keeper_config.build(archive_interval=10.0), Base.from_manifest(base))
     return supervisor
 
 

@@ -17,6 +17,7 @@ from backup.remote.error_map import RemoteError
 from etcd.client import responses
 from keeper.archiver import poller, spool
 from keeper.archiver.poller import Poller
+from keeper.archiver.start import Base
 from keeper.backups.archiver_supervisor import ArchiverSupervisor
 from machine import processes
 from support import dead_process, keeper_config, memory_store
@@ -163,7 +164,7 @@ def test_segment_header_stays_small_after_outage():
 )
 def test_status_is_summarised_for_health(status, words):
     reported = archiver_status.ArchiverStatus(at=100.0, interval=1.0, **status)
-    assert re.search(words, reported.summary(100.0, Status()))
+    assert re.search(words, reported.summary(100.0, Status(newest="backup")))
     assert reported.summary(time.time(), Status()) == "" and reported.problem_message(100.0) == ""
 
 
@@ -185,7 +186,7 @@ def test_crashing_archiver_is_reported(tmp_path, monkeypatch):
     followed = ArchiverSupervisor(status)
     for later in range(0, 600, 5):
         monkeypatch.setattr(time, "time", lambda later=later: now + later)
-        followed.ensure(keeper_config.build(archive_interval=1.0), base)
+        followed.ensure(keeper_config.build(archive_interval=1.0), Base.from_manifest(base))
     reported = archiver_status.FILE.at(status).read()
     assert "behind: the archiver process exited" in reported.problem_message(time.time())
 
