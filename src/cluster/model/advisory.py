@@ -40,7 +40,6 @@ class Topic(enum.Enum):
     NO_SNAPSHOTS = "no-snapshots"
     SKIPPED_DEFRAG = "skipped-defrag"
     RETAINED_DATA = "retained-data"
-    SLIP = "slip"
     OLD_CA = "old-ca"
     OUTDATED = "outdated"
     NEW_RELEASE = "new-release"

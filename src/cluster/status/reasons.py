@@ -390,8 +390,8 @@ REASONS: Mapping[str, Reason] = {
     "configuration": Reason(
         "blocked",
         ("… set it to …", "etcd cannot start with …"),
-        "An option is not valid.",
-        "etcd keeps the previous values.",
+        "An option is not valid, or could mean two things.",
+        "etcd keeps the previous values, and no backup expires.",
         "Set the option as the message says.",
     ),
     "relation": Reason(

@@ -19,7 +19,7 @@ from etcd.datadir import inspection, stamp
 from etcd.datadir.root import DataRoot
 from etcd.server import config as etcd_config
 from etcd.server import hold
-from machine import files, juju_exec, libraries, processes, state_file, systemd
+from machine import files, juju_exec, libraries, processes, sandbox, state_file, systemd
 from machine.state_file import StateFile
 from machine.waiting import wait_until
 
@@ -99,6 +99,8 @@ def ensure_unit(data_root: pathlib.Path) -> bool:
     check_script = START_SCRIPT.with_name(CHECK_SCRIPT_NAME)
     text = etcd_config.template("etcd.service.j2").render(
         data_root=data_root,
+        # An operator may have linked the data root to a folder of any name.
+        data_disk=sandbox.quote_path(str(data_root.resolve())),
         home=UNIT_DIR,
         fenced=stamp.FENCE_FILE.path.name,
         config=etcd_config.CONFIG,

@@ -19,7 +19,7 @@ LOCAL = f"{ETCDCTL} --endpoints=https://127.0.0.1:2379"
 CURRENT = "/var/lib/etcd/current"
 STATE = "var/lib/etcd/current var/lib/etcd-keeper"
 STOP, START = "systemctl stop etcd-keeper etcd", "systemctl start etcd etcd-keeper"
-FREQUENT = {"backup-interval": "10s", "backup-retention": "last=2"}
+FREQUENT = {"backup-interval": "10s", "backup-retention": "last=2", "archive": False}
 ARCHIVED = {"backup-interval": "24h", "archive": True, "archive-interval": "2s"}
 
 

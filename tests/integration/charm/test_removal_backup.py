@@ -22,7 +22,8 @@ def cluster(juju, etcd_charm, tmp_path_factory) -> Cluster:
     subprocess.run([sys.executable, CHARMS / "pack.py", CHARMS / "s3", s3_charm], check=True)
     rclone = shutil.which("rclone", path=str(pathlib.Path(sys.executable).parent))
     juju.deploy(s3_charm, "s3", resources={"rclone": str(rclone)})
-    juju.deploy(etcd_charm, "etcd", config={"backup-interval": "24h"})
+    # Without the archive, only the last backup can hold the last write.
+    juju.deploy(etcd_charm, "etcd", config={"backup-interval": "24h", "archive": False})
     juju.integrate("etcd:s3-credentials", "s3:s3-credentials")
     made = Cluster(juju).wait_healthy(1)
     eventually(lambda: list_revisions(made), every=3)

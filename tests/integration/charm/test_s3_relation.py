@@ -36,7 +36,8 @@ def cluster(juju, etcd_charm, s3_charm) -> Cluster:
     """Three units, and an unrelated S3 charm that uses the interface's older schema."""
     rclone = shutil.which("rclone", path=str(Path(sys.executable).parent))
     juju.deploy(s3_charm, "s3", config={"schema": 0}, resources={"rclone": str(rclone)})
-    juju.deploy(etcd_charm, "etcd", num_units=UNITS, config={"backup-interval": "0"})
+    config = {"backup-interval": "0", "archive": False}  # The tests compare the store's files.
+    juju.deploy(etcd_charm, "etcd", num_units=UNITS, config=config)
     return Cluster(juju).wait_healthy(UNITS)
 
 
@@ -268,7 +269,7 @@ def test_second_application_needs_take_over_to_use_same_folder(cluster: Cluster,
     cluster.juju.config("etcd", {"cluster-name": "shared"})
     cluster.wait_healthy(UNITS)
     first = created(cluster)
-    cluster.juju.deploy(etcd_charm, "second", config={"backup-interval": "0"})
+    cluster.juju.deploy(etcd_charm, "second", config={"backup-interval": "0", "archive": False})
     second = Cluster(cluster.juju, "second")
     second.wait_healthy(1)
     cluster.juju.integrate("second:s3-credentials", "s3:s3-credentials")

@@ -35,7 +35,9 @@ def machine(juju) -> str:
 @pytest.fixture(scope="module")
 def cluster(juju, etcd_charm, machine) -> Cluster:
     """Three units with a backup every 30 seconds."""
-    juju.deploy(etcd_charm, "etcd", num_units=UNITS, config={"backup-interval": f"{INTERVAL}s"})
+    # The archive would keep backups that the retention rules do not.
+    config = {"backup-interval": f"{INTERVAL}s", "archive": False}
+    juju.deploy(etcd_charm, "etcd", num_units=UNITS, config=config)
     bucket.use(juju, juju.status().machines[machine].dns_name)
     return Cluster(juju).wait_healthy(UNITS)
 

@@ -123,6 +123,6 @@ def test_restore_in_progress_gets_no_advice_to_recover(check):
 
 
 def test_standby_lists_its_advisories_too():
-    UnitStatus("standby", "active", "Standby", (Advisory(Topic.SLIP, "a slip"),)).save()
+    UnitStatus("standby", "active", "Standby", (Advisory(Topic.NO_EFFECT, "a slip"),)).save()
     found = health_command.health(fake_host.create(mode=Mode(Stage.STANDBY)))
     assert found.text.endswith("attention: a slip")

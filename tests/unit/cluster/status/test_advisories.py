@@ -11,16 +11,16 @@ from cluster.model.advisory import Advisory, Topic
 from unit.cluster.views import etcd, member, unit, view
 
 MIB, GIB = 1 << 20, 1 << 30
-SLIP, CRASH = Advisory(Topic.SLIP, "slip"), Advisory(Topic.CRASHES, "crash", "Remedy")
+IDLE, CRASH = Advisory(Topic.NO_EFFECT, "idle"), Advisory(Topic.CRASHES, "crash", "Remedy")
 
 
 @pytest.mark.parametrize(
     ("message", "found", "active", "expected"),
     [
         ("Healthy", [Advisory(Topic.REPAIR, "")], True, "Healthy"),
-        ("Healthy", [SLIP], True, "Healthy; slip"),
-        ("Healthy", [SLIP, CRASH], True, "Healthy; crash; for 1 more, run `juju run e/1 health`"),
-        ("No quorum", [SLIP, CRASH], False, "No quorum; crash. See `juju run e/1 health`"),
+        ("Healthy", [IDLE], True, "Healthy; idle"),
+        ("Healthy", [IDLE, CRASH], True, "Healthy; crash; for 1 more, run `juju run e/1 health`"),
+        ("No quorum", [IDLE, CRASH], False, "No quorum; crash. See `juju run e/1 health`"),
         ("Down: crash", [CRASH], False, "Down: crash"),
     ],
 )

@@ -151,11 +151,10 @@ def test_services_require_mount_of_juju_directory(
 def test_unit_waits_for_disk_behind_symlink(tmp_path, machine):
     """systemd does not follow links in `RequiresMountsFor`."""
     link = tmp_path / "etcd"
-    link.symlink_to("/srv/disk/etcd")
+    link.symlink_to("/srv/Bob's disk/etcd")
     service.ensure_unit(link)
     lines = service.UNIT_FILE.read_text().splitlines()
-    (waits,) = (x.partition("=")[2].split() for x in lines if x.startswith("RequiresMountsFor="))
-    assert "/srv/disk/etcd" in waits
+    assert f'RequiresMountsFor="{link.resolve()}" {service.UNIT_DIR}' in lines
     assert service.configured_data_root() == link
 
 

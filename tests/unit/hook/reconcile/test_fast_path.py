@@ -184,7 +184,7 @@ def test_idle_status_shows_current_and_saved_advisories(unit, monkeypatch, tmp_p
         context = charm_context.context()
         return context.run(context.on.update_status(), testing.State()).unit_status.message
 
-    saved = (Advisory(Topic.SLIP, "a slip"),)
+    saved = (Advisory(Topic.NO_EFFECT, "a slip"),)
     UnitStatus("healthy", "active", MESSAGE, saved).save()
     status = keeper_files.Status(local_error="no room", local_stuck=True)
     state_files.store(monkeypatch, tmp_path, keeper_status.FILE, status)
