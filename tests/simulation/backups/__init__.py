@@ -1,9 +1,14 @@
-"""Random histories of backups: the real keepers and commands, on a simulated world.
+"""Random histories of backups: the real keepers and commands, in a simulated world.
 
-`world` has the clock, the stores, etcd and the machines' disks. `seams` connects the charm's code
-to them, and replaces only I/O. `archiver` stands in for the archiver's process, around its real
-choice of where to start. `history` plays events, `invariants` judges the result of each, and
-`bugs` has deliberate faults that the histories must find.
+- `world` has the applications, their machines, and the truth about their data.
+- `store`, `etcd` and `world.Clock` are what the keeper is given (`keeper.host`). `archiver` steps
+  the real archiver in place of its process and threads.
+- `juju` stands in for Juju, and calls the functions that hooks and actions call.
+- `seams` replaces the I/O that the commands do directly. It patches no module of the keeper.
+- `runner` drives the processes, `events` has everything that can happen, and `history` plays a
+  random series of those.
+- `invariants` and `promises` judge the result. `known` lists the violations still to fix.
 
     python -m simulation.backups --histories 100000
+    python -m simulation.backups --show SEED
 """

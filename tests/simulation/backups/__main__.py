@@ -17,18 +17,20 @@ _PRINTED = 20
 
 
 def _play_block(seeds: range) -> list[tuple[int, str]]:
-    with seams.installed():
-        return [(seed, why) for seed in seeds if (why := history.play(seed))]
+    with seams.installed() as root:
+        return [(seed, why) for seed in seeds if (why := history.play(root, seed))]
 
 
 def _show(seed: int) -> None:
-    with seams.installed():
-        played = history.History(seed, trace=True)
+    with seams.installed() as root:
+        played = history.History(root, seed)
+        played.world.trace = []
         try:
             played.run()
         except Violation as violation:
             played.world.log(f"VIOLATION {violation}")
-    print(played.world.app.options, *played.world.trace, sep="\n")
+        finally:
+            print(*played.world.trace, sep="\n")
 
 
 def main() -> int:

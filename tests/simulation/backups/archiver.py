@@ -1,105 +1,155 @@
-"""A stand-in for the archiver's process. `keeper.archiver.start` makes its decisions."""
+"""Runs the real archiver one segment at a time, on a simulated watch and segment format."""
 
 from __future__ import annotations
 
-import contextlib
-import io
-import json
-import time
-from typing import TYPE_CHECKING
+import functools
+import hashlib
+import types
+from typing import TYPE_CHECKING, Any
 
-from backup import archiver_status, keeper_files
-from backup.pitr import journal
-from backup.pitr.archive import Archive, Segment
+from msgspec import structs
+
+import errors
+from backup import archiver_status
 from backup.remote.error_map import RemoteError
-from keeper.archiver import start
-from support.any_record import replace
+from etcd import proto
+from etcd.changelog.events import KeyChange
+from etcd.changelog.segment import Header, SegmentRecord
+from etcd.client.responses import KeyValue
+from keeper.archiver.process import Archiver
+from keeper.backups import election
+from simulation.backups.world import CLOCK, Changes, State
 
 if TYPE_CHECKING:
-    from simulation.backups.world import Machine, World
+    import pathlib
+    from collections.abc import Iterator
+    from typing import BinaryIO
 
-SPOOL, OUTBOX = "spool", "outbox"  # the keys on a machine's disk of two tuples of segments
+    from backup.keeper_files import Config
+    from keeper.archiver.start import Base
+    from keeper.host import Host
+
+KEY = b"k"
+"""The key that every write changes."""
 
 
-class Archiver:
-    """The process. It archives only when the history calls `run`."""
+def key_of(state: State | None) -> KeyValue | None:
+    return state and KeyValue(KEY, str(state.number).encode(), 1, state.revision, 1, 0)
 
-    def __init__(self, world: World, machine: Machine) -> None:
-        self._world, self._machine = world, machine
-        self._cluster_id = world.app.cluster.id
-        self._config = machine.disk["config"]
-        self._position: start.ArchivePosition | None = None
-        self._status = archiver_status.ArchiverStatus(cluster_id=self._cluster_id, interval=10.0)
-        self.stdin = io.BytesIO()
-        machine.archiver = self
 
-    def poll(self) -> None:
-        """Report that the process is still running."""
+class Process:
+    """Stands in for `ArchiverProcess`. It archives only when the history calls `step`."""
+
+    def __init__(self, config: Config, base: Base, status: pathlib.Path, host: Host) -> None:
+        self._config, self._client = config, host.etcd.cluster(config)
+        publish = archiver_status.FILE.at(status).write
+        self._archiver = Archiver(config, status.with_suffix(""), base, publish, host)
+        self.has_exited = self.is_replaced = self._watched = False
+        CLOCK.world.machine.archiver = self
+
+    def step(self) -> None:
+        """Exit if another unit is elected. Otherwise write a segment, and upload the spool."""
+        try:
+            self.is_replaced = election.is_other_elected(self._client, self._config)
+        except errors.EtcdError:
+            return
+        if self.is_replaced:
+            self.stop()
+        else:
+            self._archive()
 
     def stop(self) -> None:
         """Upload the last segment and exit."""
-        if self._position:
-            self.run()
-        self._machine.archiver = None
+        if not self.has_exited:
+            self.has_exited = True
+            CLOCK.world.machine.archiver = None
+            if self._watched:
+                self._archiver._stopping.set()
+                self._archive()
 
-    def run(self) -> None:
-        """Spool the changes since the last call, upload the spool, and publish the status."""
-        disk, error = self._machine.disk, ""
+    def _archive(self) -> None:
+        archiver, spool = self._archiver, self._archiver._spool
+        self._watched = True
         try:
-            if self._world.app.cluster.id == self._cluster_id:
-                self._spool_changes()
-            upload(self._config, disk, SPOOL)
-        except RemoteError as failure:
-            error = str(failure)
-        waiting, last = disk.get(SPOOL, ()), self._position.last if self._position else 0
-        self._status = replace(
-            self._status,
-            at=time.time(),
-            head=self._world.app.cluster.head.revision,
-            stored=waiting[0].first - 1 if waiting else last,
-            pending=len(waiting),
-            error=error,
-        )
-        disk[archiver_status.FILE.path.name] = self._status
-
-    def _spool_changes(self) -> None:
-        world, now, keys = self._world, time.time(), self._config.signing_keys()
-        cluster, disk = world.app.cluster, self._machine.disk
-        base = start.Base(*json.loads(self.stdin.getvalue())["base"])
-        end = self._position
-        if end is None:
-            stored = Archive(self._config.root(), self._config.folder).list_segments(cluster.id)
-            waiting = [each for each in disk.get(SPOOL, ()) if each.cluster_id == cluster.id]
-            end = start.find_end([*(s for s in stored if s.is_authentic(keys)), *waiting], base)
-        head = cluster.head
-        chosen = start.choose_start(
-            end, base, head.revision, lambda r: r >= cluster.compacted, now
-        )
-        if chosen.gap:
-            world.log(f"gap: {chosen.gap}")
-            gap_end = max(chosen.gap_end, self._status.gap_end)
-            self._status = replace(self._status, gap=chosen.gap, gap_end=gap_end)
-        self._position = start.ArchivePosition(chosen.last, chosen.until)
-        if head.revision > chosen.last or chosen.gap or world.random.random() < 0.1:
-            began, digest = min(chosen.until, now), f"{world.next_number():012x}".ljust(32, "0")
-            segment = Segment(cluster.id, chosen.last + 1, head.revision, began, now, digest)
-            segment = segment.signed(keys, now)
-            world.segments[segment.file] = head
-            disk[SPOOL] = (*disk.get(SPOOL, ()), segment)
-            self._position = start.ArchivePosition(head.revision, now)
+            archiver._poller.poll()
+        except errors.EtcdError:
+            return
+        archiver.follow("here")
+        try:
+            spool.upload_waiting()
+            spool.error = ""
+        except RemoteError as error:
+            spool.error = str(error)
+        archiver._publish_status()
 
 
-def upload(config: keeper_files.Config, disk: dict, queue: str) -> None:
-    """Upload the segments in the spool or in the outbox, in order."""
-    remote = Archive(config.root(), config.folder).remote
-    while waiting := disk.get(queue):
-        remote.put_bytes(waiting[0].name, b"changes")
-        if queue == SPOOL:
-            name = journal.FILE.path.name
-            disk[name] = f"{disk.get(name, '')}{waiting[0].name} 7\n"
-        disk[queue] = waiting[1:]
+class Stream:
+    """A watch that delivers the changes so far, and ends once their segment is due."""
+
+    waited = 0.0
+
+    def __init__(self, after: int) -> None:
+        self._after = after
+
+    def __iter__(self) -> Iterator[list[State]]:
+        world = CLOCK.world
+        yield world.machine.app.cluster.head.since(self._after)
+        stuck = world.buckets["primary"].down or world.buckets["primary"].read_only
+        world.now += 60 if stuck or world.random.random() < 0.1 else 10
+        yield []
+
+    def request_response_at(self, _: float) -> None:
+        pass
+
+    def close(self) -> None:
+        pass
 
 
-def upload_outbox(config: keeper_files.Config, disk: dict) -> None:
-    with contextlib.suppress(RemoteError):
-        upload(config, disk, OUTBOX)
+class Writer:
+    """Stands in for `SegmentWriter`. The file only refers to the truth in `World.files`."""
+
+    def __init__(self, path: pathlib.Path, after: int) -> None:
+        self._path, self._first = path, after + 1
+        self._state: State | None = None
+        self.last, self.size, self._at = after, 0, 0
+
+    def add(self, at: int, states: list[State]) -> list[Any]:
+        if states:
+            self._state, self._at = states[-1], at
+            self.last, self.size = states[-1].revision, self.size + len(states)
+        return [types.SimpleNamespace(revision=each.revision, lease=0) for each in states]
+
+    def finish(self, header: Header) -> tuple[Header, str]:
+        world, at = CLOCK.world, self._at
+        facts = {"first": self._first, "last": self.last, "size": self.size}
+        header = structs.replace(header, began=at, ended=at, **facts)
+        deployment = world.machine.app.deployment
+        content = world.add_file(Changes(header, self._state, deployment, world.now))
+        self._path.write_bytes(content)
+        return header, hashlib.sha256(content).hexdigest()
+
+    def discard(self) -> None:
+        pass
+
+
+def _find(content: bytes) -> Changes:
+    if content not in CLOCK.world.files:
+        raise errors.ArchiveError("an archive segment is damaged or truncated")
+    return CLOCK.world.files[content]
+
+
+def read_header(file: BinaryIO) -> Header:
+    return _find(file.read()).header
+
+
+def read(path: pathlib.Path) -> Iterator[SegmentRecord]:
+    found = _find(path.read_bytes())
+    for each in found.state.since(found.header.first - 1) if found.state else ():
+        change = KeyChange(each.revision, False, KEY, _row(each.number, each.revision))
+        yield SegmentRecord(found.header.ended, [change])
+
+
+@functools.lru_cache(4096)
+def _row(number: int, revision: int) -> bytes:
+    facts = {"create_revision": 1, "mod_revision": revision, "version": 1}
+    return proto.KeyValue(key=KEY, value=str(number).encode(), **facts).SerializeToString()

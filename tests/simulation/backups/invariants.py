@@ -4,96 +4,172 @@ from __future__ import annotations
 
 import contextlib
 import json
-import time
 from typing import TYPE_CHECKING
 
 from backup import archiver_status
-from backup.admin import current_status, latest
-from backup.remote.error_map import RemoteError
-from errors import BackupError
-from simulation.backups import seams
-from simulation.backups.world import Violation
+from backup.admin import current_status
+from backup.catalog import write_access
+from backup.local.store import LocalStore
+from cluster.analysis import revision_bump
+from simulation.backups import juju, promises
+from simulation.backups.world import CLOCK, Violation
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from backup.admin.restore_target import RestoreTarget
-    from backup.pitr.recovery_points import RebuildPlan
-    from simulation.backups.world import Bucket, Snapshot, State, World
+    from simulation.backups.store import Bucket
+    from simulation.backups.world import Snapshot, World
+
+_ORDINARY_WARNINGS = ("before the last restore", "in no archive", "snapshot with later data")
 
 
-def rebuild(world: World, plan: RebuildPlan) -> State:
-    """Return the data that a plan restores, if the cluster ever had it and it is not damaged."""
-    if plan.base.id in world.known_damaged:
-        raise Violation(f"a backup that is known to be damaged is chosen: {plan.base.id}")
-    state = world.snapshots[plan.base.id].state
-    for segment in plan.segments:
-        later = world.segments[segment.file]
-        if later.at(state.revision) is not state:
-            raise Violation(f"a restore mixes two histories: {plan.base.id} and {segment.name}")
-        state = later
-    found = state.at(plan.revision)
-    if found is None:
-        raise Violation(f"a plan does not reach its revision: {plan}")
-    return found
+def prepare(world: World, chosen: juju.Chosen | None) -> Snapshot | None:
+    """Return the data of a source that the charm chose, or None if a store's fault prevents it."""
+    if chosen is None:
+        return None
+    if chosen.source.id in world.known_damaged:
+        raise Violation(f"a backup that is known to be damaged is chosen: {chosen.source.id}")
+    try:
+        return juju.prepare(chosen.source)
+    except juju.REFUSALS as error:
+        if world.corrupted or any(each.down for each in world.buckets.values()):
+            return None
+        raise Violation(f"the chosen data cannot be restored: {error}") from error
 
 
-def choose_latest() -> RestoreTarget | None:
-    """Return what `restore time=latest` would restore, or None if it is refused."""
-    with contextlib.suppress(BackupError, RemoteError):
-        return latest.choose(seams.build_operations())
-    return None
+def read_folder(world: World) -> promises.Folder:
+    """Return what the primary remote has in the running application's folder."""
+    folder = world.machine.app.options["folder"]
+    return promises.read_folder(world, world.buckets["primary"], folder)
 
 
-def check_restores(world: World, *, faultless: bool) -> None:
-    """Check that `latest` is the newest sound state, and that every recovery point is real."""
-    target = choose_latest()
-    if target is None:
+# Restores
+
+
+def check_latest(world: World, *, faultless: bool) -> None:
+    """Check that `time=latest` is the newest sound state, and compare other choices with it."""
+    chosen = juju.choose_latest()
+    if (found := prepare(world, chosen)) is None:
         return
-    state, listing = rebuild(world, target.plan), target.found.listing
-    for window in target.found.windows:
-        for revision in {window.last, world.random.randint(window.first, window.last)}:
-            rebuild(world, target.found.plan_rebuild(revision, window.cluster_id))
-    with contextlib.suppress(BackupError):
-        plain = seams.build_operations().find("latest")[1] if world.known_damaged else None
-        if plain and plain.id in world.known_damaged:
-            raise Violation(f"a backup that is known to be damaged is chosen: {plain.id}")
-    for each in listing.signed if not world.reverted else ():
-        other = world.snapshots[each.id]
-        if other.state.number > state.number and not (other.damaged or each.differing_members):
-            raise Violation(f"latest is not the newest sound state: {each.id}")
-    if target.warnings:
-        expected = ("before the last restore", "in no archive", "snapshot with later data")
-        if faultless and not all(any(e in each for e in expected) for each in target.warnings):
-            raise Violation(f"a guard fires without a fault: {target.warnings}")
+    app = world.machine.app
+    if faultless and not all(any(e in w for e in _ORDINARY_WARNINGS) for w in chosen.warnings):
+        raise Violation(f"a guard fires without a fault: {chosen.warnings}")
+    if app.options["remote"]:
+        _check_newest_on_remote(world, chosen, found)
+        world.random.choice((_check_recovery, _check_plain_backup))(world, chosen, found)
         return
-    chosen = world.snapshots[target.plan.base.id]
-    for each in listing.manifests:
-        other = world.snapshots[each.id]
-        if other.deployment not in {*world.app.heir_of, chosen.deployment}:
-            raise Violation(f"latest silently passes over another cluster's backup: {each.id}")
-        if other.state.number > state.number and not other.damaged:
-            raise Violation(f"latest silently passes over newer data: {each.id}")
+    for machine in app.machines if not chosen.warnings and not world.reverted else ():
+        for each in LocalStore(machine.data_root).read():
+            if each.manifest.revision > found.state.revision:
+                raise Violation(f"latest passes over another unit's snapshot: {each.id}")
+
+
+def _check_newest_on_remote(world: World, chosen: juju.Chosen, found: Snapshot) -> None:
+    app = world.machine.app
+    for name, each in read_folder(world).backups.items():
+        newer = each.state.number > found.state.number and not each.damaged
+        newer = newer and not world.corrupted
+        if newer and each.deployment == app.deployment and not world.reverted:
+            raise Violation(f"latest is not the newest sound state: {name}")
+        if chosen.warnings:
+            continue
+        if each.deployment not in {*app.heir_of, *_heirs(world, found.deployment)}:
+            raise Violation(f"latest silently passes over another cluster's backup: {name}")
+        if newer:
+            raise Violation(f"latest silently passes over newer data: {name}")
+
+
+def _heirs(world: World, deployment: int) -> frozenset[int]:
+    return next(a.heir_of for a in world.deployments.values() if a.deployment == deployment)
+
+
+def _check_plain_backup(world: World, _: juju.Chosen, newest: Snapshot) -> None:
+    """Check that `backup-id=latest` stops instead of dropping data that can be restored."""
+    with contextlib.suppress(*juju.REFUSALS):
+        found = prepare(world, juju.choose_source(backup_id="latest"))
+        same = found and found.cluster_id == newest.cluster_id
+        if same and found.state.revision < newest.state.revision:
+            raise Violation(f"a restore drops newer data: {newest.state.revision}")
+
+
+def _check_recovery(world: World, chosen: juju.Chosen, newest: Snapshot) -> None:
+    """Check that an automatic recovery reaches what `time=latest` does, among signed data."""
+    # Data from before the last restore is what the operator wanted to be rid of.
+    replaced = newest.state.revision < revision_bump.highest_known(world.machine.app.restored)
+    if replaced or chosen.source.authentic != "yes" or not (recovered := juju.recover()):
+        return
+    source, found = recovered
+    if source.id in world.known_damaged:
+        raise Violation(f"a backup that is known to be damaged is chosen: {source.id}")
+    if found.state.revision < newest.state.revision:
+        what = "drops the archive" if chosen.source.id == source.id else "stops at an older backup"
+        raise Violation(f"an automatic recovery {what}: {found.state} for {newest.state}")
+    if newest.auth.enabled and not found.auth.enabled:
+        raise Violation("an automatic recovery turns authentication off")
+
+
+def check_recovery_point(world: World) -> None:
+    """Check that a revision that the folder holds, chosen at random, is restored exactly."""
+    app, folder = world.machine.app, read_folder(world)
+    backups = [each for each in folder.backups.values() if each.deployment == app.deployment]
+    states = promises.find_restorable(backups, folder.segments.values())
+    if not states or not app.options["remote"] or world.buckets["primary"].down:
+        return
+    wanted = world.random.choice(sorted(states, key=lambda each: each.number))
+    excused = world.corrupted or world.reverted
+    try:
+        found = prepare(world, juju.choose_source(revision=wanted.revision))
+    except juju.REFUSALS as error:
+        if excused:
+            return
+        raise Violation(f"a stored revision cannot be restored: {error}") from error
+    if found and found.state is not wanted and not excused:
+        raise Violation(f"a revision is restored with other data: {wanted}")
+
+
+# Changes to a store
 
 
 def check_change(world: World, verb: str, name: str, bucket: Bucket) -> None:
     """Check that an application writes and deletes only where it has the right to."""
-    world.log(f"{verb} {bucket.settings.path} {name[:80]}")
+    world.log(f"{verb} {bucket.settings.path} {name[:110]}")
+    app = world.machine.app
+    if not app.options["interval"]:
+        raise Violation(f"an application whose backups are off changes the folder: {name}")
     folder, _, file = name.partition("/snapshots/")
-    backup_id, heir_of = file.removesuffix(".json"), world.app.heir_of
+    backup_id = file.removesuffix(".json")
     snapshot = world.snapshots.get(backup_id)
     if verb == "delete" and snapshot:
-        if snapshot.deployment not in heir_of:
+        if snapshot.deployment not in app.heir_of:
             raise Violation(f"retention deletes another cluster's backup: {backup_id}")
         others = {each for each, _ in _stored(world, bucket, folder)} - {backup_id}
         sound = not snapshot.damaged and backup_id not in world.tied
         if sound and others <= world.known_damaged:
             raise Violation(f"retention deletes the last sound backup: {backup_id}")
+    if verb == "delete" and (snapshot or name.endswith(".seg")):
+        promises.check_deletion(world, name, bucket)
     elif verb == "put" and file == "owner.json" and name in bucket.objects:
-        deployments = {each.deployment for _, each in _stored(world, bucket, folder)}
-        owner = world.deployments[json.loads(bucket.objects[name][0])["token"]]
-        if deployments and not {owner, *deployments} & heir_of:
-            raise Violation(f"a cluster takes another cluster's folder: {folder}")
+        _check_new_owner(world, bucket, folder)
+    if verb == "put" and bucket is world.buckets["primary"] and file:
+        app.wrote_at = world.now
+        if snapshot and not world.commanding:
+            options = app.options
+            world.promised[app.deployment] = options["retention"], options["archive_retention"]
+
+
+def _check_new_owner(world: World, bucket: Bucket, folder: str) -> None:
+    app = world.machine.app
+    token = json.loads(bucket.objects[f"{folder}/snapshots/owner.json"][0])["token"]
+    owner = world.deployments[token]
+    deployments = {each.deployment for _, each in _stored(world, bucket, folder)}
+    if deployments and not {owner.deployment, *deployments} & app.heir_of:
+        raise Violation(f"a cluster takes another cluster's folder: {folder}")
+    living = owner in (world.app, world.other) and not owner.down and not world.skewed
+    living = living and owner.options["folder"] == folder and owner.options["remote"]
+    if living and owner is not app and world.now - owner.wrote_at < write_access.HEARTBEAT:
+        who = "an advised command" if world.commanding else "a keeper"
+        if bucket is world.buckets["primary"] and not world.tampered_at:
+            raise Violation(f"{who} stops a living owner: {folder}")
 
 
 def _stored(world: World, bucket: Bucket, folder: str) -> Iterator[tuple[str, Snapshot]]:
@@ -103,24 +179,28 @@ def _stored(world: World, bucket: Bucket, folder: str) -> Iterator[tuple[str, Sn
             yield backup_id, world.snapshots[backup_id]
 
 
+# Claims
+
+
 def check_health(world: World) -> None:
     """Check what `health` says on the running machine, whose keeper has just polled."""
-    disk, head = world.machine.disk, world.app.cluster.head
-    config, status = disk["config"], world.machine.keeper.status
-    current = current_status.read(config, status, world.app.cluster.id, with_archive=True)
-    status = current.status
+    machine, app = world.machine, world.machine.app
+    config, cluster = machine.config, app.cluster
+    status = current_status.read(
+        config, machine.keeper.status, cluster.id, with_archive=True
+    ).status
     if config.off or status.write_denial or status.error or not status.newest:
         return
     if status.newest in world.known_damaged:
         raise Violation(f"health counts a damaged backup: {status.newest}")
     newest = world.snapshots[status.newest]
-    if newest.deployment != world.app.deployment:
+    if newest.deployment != app.deployment:
         raise Violation(f"health counts another cluster's backup: {status.newest}")
     # A compaction can remove the evidence of a revert, but then the backup is behind in any case.
-    readable = newest.state.revision >= world.app.cluster.compacted
-    if readable and head.at(newest.state.revision) is not newest.state:
+    readable = newest.state.revision >= cluster.compacted
+    if readable and cluster.head.at(newest.state.revision) is not newest.state:
         raise Violation(f"health counts a backup of another history: {status.newest}")
-    if status.listed_at == time.time():
+    if status.listed_at == CLOCK.time():
         stored = dict(_stored(world, world.buckets["primary"], config.folder))
         if status.newest not in stored:
             raise Violation(f"health counts a backup that is gone: {status.newest}")
@@ -129,10 +209,10 @@ def check_health(world: World) -> None:
 def check_archive_claim(world: World) -> None:
     """Check that an archive that claims to have every change restores the cluster's data."""
     machine = world.machine
-    archived = machine.disk.get(archiver_status.FILE.path.name)
-    if machine.archiver is None or archived is None or archived.error:
+    archived = archiver_status.FILE.read()
+    if machine.archiver is None or archived.error or world.corrupted:
         return
-    if "has every change" in archived.summary(time.time(), machine.keeper.status):
-        target = choose_latest()
-        if target and target.plan.revision < archived.head:
-            raise Violation(f"health says that the archive has every change: {target.plan}")
+    if "has every change" in archived.summary(CLOCK.time(), machine.keeper.status):
+        chosen = juju.choose_latest()
+        if chosen and chosen.source.revision < archived.head:
+            raise Violation(f"health says that the archive has every change: {chosen.source}")

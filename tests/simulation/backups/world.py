@@ -1,4 +1,4 @@
-"""The simulated world: a clock, stores, clusters, applications and their machines.
+"""The simulated world: applications, their clusters and machines, and the truth about their data.
 
 etcd's data is not simulated key by key. Every write creates a `State` whose parent is the state
 before it. So restored data is real exactly if each replayed state is the child of the previous.
@@ -12,17 +12,20 @@ import random
 from typing import TYPE_CHECKING, Any
 
 from backup.catalog.signing import Key, Keys
-from backup.remote import lsjson
-from backup.remote.error_map import Kind, RemoteError
-from backup.remote.settings import RemoteSettings
+from etcd.changelog.auth import AuthState
 
 if TYPE_CHECKING:
+    import pathlib
     from collections.abc import Callable, Iterable, Iterator
 
+    from cluster.model.generation import Generation
+    from etcd.changelog.segment import Header
+    from etcd.client.responses import KeyValue
+    from simulation.backups.store import Bucket
+
 START = 1_800_000_000.0
-BUCKET = RemoteSettings(config="[s]\ntype = s3\n", path="s:bucket")
-SECOND_BUCKET = RemoteSettings(config="[s]\ntype = s3\n", path="s:copies")
-SHARE = RemoteSettings(config="", path="/share")
+HOUR, DAY, WEEK = 3600.0, 86400.0, 7 * 86400.0
+FOLDER = "prod-01234567/etcd"
 
 
 class Violation(BaseException):
@@ -48,41 +51,95 @@ class State:
             state = state.parent
         return state if state and state.revision == revision else None
 
+    def since(self, revision: int) -> list[State]:
+        """Return the states after a revision that led to this one, oldest first."""
+        found, state = [], self
+        while state and state.revision > revision:
+            found.append(state)
+            state = state.parent
+        return found[::-1]
+
 
 @dataclasses.dataclass(frozen=True)
 class Snapshot:
-    """The truth about a backup. `deployment` identifies the application that took it."""
+    """The truth about a database file.
+
+    Attributes:
+        deployment: identifies the application that took it.
+        damaged: it is from a member whose data was wrong.
+        mixed: changes of another history were replayed onto it.
+    """
 
     state: State
     deployment: int
+    cluster_id: int
+    compacted: int
+    auth: AuthState
+    taken_at: float
     damaged: bool = False
+    on_demand: bool = False
+    mixed: bool = False
+
+
+@dataclasses.dataclass(frozen=True)
+class Changes:
+    """The truth about a segment: its last state, and when it was finished."""
+
+    header: Header
+    state: State | None
+    deployment: int
+    ended: float
 
 
 @dataclasses.dataclass
 class Cluster:
-    """An etcd cluster. `damaged` has the members whose data is wrong."""
+    """An etcd cluster.
+
+    Attributes:
+        leader: the position of the leader among the application's machines.
+        key: the election key.
+        leases: the member that keeps each lease alive.
+        damaged: the members whose data is wrong.
+        blocked: it has been restored, and is not confirmed yet.
+    """
 
     id: int
     head: State
     compacted: int = 0
-    holder: str = ""
+    auth: AuthState = AuthState(1, False)  # noqa: RUF009 - it is immutable
+    leader: int = 0
+    key: KeyValue | None = None
+    leases: dict[int, str] = dataclasses.field(default_factory=dict)
     alarm: bool = False
     damaged: frozenset[str] = frozenset()
+    blocked: bool = False
 
 
-@dataclasses.dataclass
+@dataclasses.dataclass(eq=False)
 class Application:
     """One deployment under the name `etcd`.
 
     Attributes:
+        model: the start of its model's UUID.
         options: fields of the keeper's configuration.
         heir_of: the deployments whose backups it has restored or taken over, and its own.
+        restored: the generation of its last restore from a backup.
+        message: the result of the operator's last command.
+        wrote_at: when it last wrote to the primary remote.
     """
 
     deployment: int
+    model: str
     cluster: Cluster
     options: dict[str, Any]
+    generation: Generation
     heir_of: frozenset[int]
+    machines: list[Machine] = dataclasses.field(default_factory=list)
+    restored: Generation | None = None
+    restoring: bool = False
+    down: bool = False
+    message: str = ""
+    wrote_at: float = 0.0
 
     @property
     def keys(self) -> Keys:
@@ -95,48 +152,71 @@ def keys_of(deployment: int) -> Keys:
 
 @dataclasses.dataclass(eq=False)
 class Machine:
-    """A unit's machine. `keeper` and `archiver` are its processes, and `tasks` their threads."""
+    """A unit's machine.
+
+    Attributes:
+        root: a real directory for its snapshots and segments.
+        disk: its state files. They hold values instead of bytes, which saves most of the time.
+        skew: the error of its clock.
+        suspended: the seconds that its monotonic clock has missed.
+        tasks: the threads of its keeper, which run only when the history lets them.
+    """
 
     name: str
+    app: Application
+    root: pathlib.Path
     disk: dict[str, Any] = dataclasses.field(default_factory=dict)
+    config: Any = None
     skew: float = 0.0
+    suspended: float = 0.0
     keeper: Any = None
+    local_snapshots: Any = None
     archiver: Any = None
     tasks: dict[Any, Callable[[], None]] = dataclasses.field(default_factory=dict)
 
-    @property
-    def member(self) -> str:
-        return self.name.replace("/", "-")
-
-
-class Bucket:
-    """The objects of one store, each with its content and the true time of its upload."""
-
-    def __init__(self, settings: RemoteSettings) -> None:
-        self.settings = settings
-        self.objects: dict[str, tuple[bytes, float]] = {}
-        self.unmounted: dict[str, tuple[bytes, float]] | None = None
-        self.down = self.read_only = False
+    def __post_init__(self) -> None:
+        self.member = self.name.replace("/", "-")
+        self.status_file = self.root / "etcd-keeper" / "status.json"
+        self.data_root = self.root / "data"
 
 
 class World:
-    """Everything that exists in one history. `machine` is the one whose code is running."""
+    """Everything that exists in one history.
 
-    def __init__(self, seed: int) -> None:
+    Attributes:
+        app: the production application. `other` is a second one that uses the same folder.
+        machine: the machine whose code is running.
+        files: the truth about each snapshot and segment, by its content.
+        known_damaged: the backups whose comparison showed that they are damaged.
+        tied: the backups for which no majority could vouch.
+        replaced_at: when a restore replaced each cluster.
+        promised: the retention options under which each deployment's backups are kept.
+        reverted: an application has gone back in time.
+        skewed: a clock has been wrong.
+        corrupted: an object has been damaged.
+        tampered_at: when something last took objects from a store, or damaged one.
+        commanding: an operator's command is running.
+    """
+
+    def __init__(self, seed: int, root: pathlib.Path) -> None:
         self.random = random.Random(seed)
+        self.root = root
         self.now = START
         self.trace: list[str] | None = None
         self._numbers = itertools.count(1)
-        self.buckets = {"primary": Bucket(BUCKET), "copy": Bucket(SECOND_BUCKET)}
+        self.buckets: dict[str, Bucket] = {}
+        self.files: dict[bytes, Any] = {}
         self.snapshots: dict[str, Snapshot] = {}  # by backup ID
-        self.segments: dict[str, State] = {}  # the last state of each, by file name
-        self.deployments: dict[str, int] = {}  # by the token of each generation
+        self.deployments: dict[str, Application] = {}  # by the token of each generation
         self.known_damaged: set[str] = set()
-        self.tied: set[str] = set()  # the backups for which no majority could vouch
-        self.reverted = False
-        self.machines: list[Machine] = []
-        self.machine = Machine("nobody/0")
+        self.tied: set[str] = set()
+        self.replaced_at: dict[int, float] = {}
+        self.promised: dict[int, tuple[str, float]] = {}
+        self.reverted = self.skewed = self.corrupted = self.commanding = False
+        self.tampered_at = 0.0
         self.app: Application
+        self.other: Application | None = None
+        self.machine: Machine
         self.on_request: Callable[[], None] | None = None
         self.on_change: Callable[[str, str, Bucket], None] = lambda *_: None
 
@@ -144,111 +224,60 @@ class World:
         if self.trace is not None:
             self.trace.append(f"{self.now - START:8.0f} {self.machine.name} {text}")
 
-    def visit(self) -> Iterator[Machine]:
-        """Make each machine the running one in turn."""
-        for machine in self.machines:
+    @property
+    def running(self) -> list[Machine]:
+        """The machines of both applications that are switched on."""
+        apps = (each for each in (self.app, self.other) if each and not each.down)
+        return [machine for each in apps for machine in each.machines]
+
+    def visit(self, machines: Iterable[Machine] | None = None) -> Iterator[Machine]:
+        """Make each machine, by default of production, the running one in turn."""
+        for machine in self.app.machines if machines is None else machines:
             self.machine = machine
             yield machine
 
     def next_number(self) -> int:
         return next(self._numbers)
 
+    def add_file(self, truth: Snapshot | Changes) -> bytes:
+        """Return the content of a new file."""
+        content = b"file %8d" % self.next_number()
+        self.files[content] = truth
+        return content
+
     def start_cluster(self, revision: int) -> Cluster:
         number = self.next_number()
         return Cluster(0xC000 + number, State(number, revision, None), compacted=revision)
 
-    def write(self, count: int = 1) -> None:
-        cluster = self.app.cluster
-        for _ in range(0 if cluster.alarm else count):
+    def write(self, count: int = 1, cluster: Cluster | None = None) -> None:
+        cluster = cluster or self.app.cluster
+        for _ in range(0 if cluster.alarm or cluster.blocked else count):
             cluster.head = State(self.next_number(), cluster.head.revision + 1, cluster.head)
 
-
-class Remote:
-    """The parts of `rclone.Remote` that backups use, for one folder of a bucket."""
-
-    location = "the store"
-
-    def __init__(self, world: World, bucket: Bucket, place: str = "") -> None:
-        self._world, self._bucket, self._place = world, bucket, place
-        self.settings = bucket.settings
-
-    def _request(self, *, writes: bool = False) -> dict[str, tuple[bytes, float]]:
-        if self._world.on_request:
-            self._world.on_request()
-        if self._bucket.down:
-            raise RemoteError(Kind.UNREACHABLE, "the store is down")
-        if writes and self._bucket.read_only:
-            raise RemoteError(Kind.READ_ONLY, "the store is read-only")
-        return self._bucket.objects
-
-    def child(self, folder: str) -> Remote:
-        return Remote(self._world, self._bucket, f"{self._place}{folder}/")
-
-    def with_rate_limit(self, _: float) -> Remote:
-        return self
-
-    def check(self) -> None:
-        self._request(writes=True)
-
-    def abort_uploads(self, _: float) -> None:
-        pass
-
-    def list_folders(self, *_: object, **__: object) -> tuple[str, ...]:
-        return ()
-
-    def read_all(self, prefix: str = "") -> dict[str, tuple[bytes, float]]:
-        place = f"{self._place}{prefix}/" if prefix else self._place
-        objects = self._request().items()
-        return {name[len(place) :]: each for name, each in objects if name.startswith(place)}
-
-    def list(self, prefix: str = "") -> list[lsjson.RemoteObject]:
-        found = sorted(self.read_all(prefix).items())
-        return [lsjson.RemoteObject(name, len(data), at) for name, (data, at) in found]
-
-    def scan(self, prefix: str, on_entry: Callable[[lsjson.RemoteObject], object]) -> None:
-        for entry in self.list(prefix):
-            on_entry(entry)
-
-    def find(self, name: str) -> lsjson.RemoteObject | None:
-        found = self._request().get(self._place + name)
-        return found and lsjson.RemoteObject(name, len(found[0]), found[1])
-
-    def put(self, data: bytes, name: str, **_: object) -> None:
-        self.put_bytes(name, data)
-
-    def put_bytes(self, name: str, data: bytes) -> None:
-        objects = self._request(writes=True)
-        self._world.on_change("put", self._place + name, self._bucket)
-        objects[self._place + name] = data, self._world.now
-
-    def delete(self, name: str) -> bool:
-        objects = self._request(writes=True)
-        if self._place + name in objects:
-            self._world.on_change("delete", self._place + name, self._bucket)
-        return objects.pop(self._place + name, None) is not None
-
-    def delete_all(self, names: Iterable[str]) -> None:
-        for name in names:
-            self.delete(name)
+    def end_lease(self, cluster: Cluster, lease: int) -> None:
+        cluster.leases.pop(lease, None)
+        if cluster.key and cluster.key.lease == lease:
+            cluster.key = None
+            self.write(1, cluster)
 
 
-class File:
-    """The parts of `pathlib.Path` that the keeper uses, on the running machine's disk."""
+class Clock:
+    """The clocks of the running machine."""
 
-    def __init__(self, world: World, name: str) -> None:
-        self._world, self.name = world, name
+    world: World
 
-    def __truediv__(self, name: str) -> File:
-        return File(self._world, f"{self.name}/{name}")
+    def time(self) -> float:
+        return self.world.now + self.world.machine.skew
 
-    def with_name(self, name: str) -> File:
-        return File(self._world, name)
+    def time_ns(self) -> int:
+        return int(self.time() * 1e9)
 
-    def with_suffix(self, suffix: str) -> File:
-        return File(self._world, self.name.partition(".")[0] + suffix)
+    def monotonic(self) -> float:
+        return self.world.now - self.world.machine.suspended
 
-    def exists(self) -> bool:
-        return self.name in self._world.machine.disk
+    def sleep(self, seconds: float) -> None:
+        self.world.now += seconds
 
-    def unlink(self, **_: object) -> None:
-        self._world.machine.disk.pop(self.name, None)
+
+CLOCK = Clock()
+"""The clock of the history that is being played. It is also how the seams find the world."""

@@ -1,0 +1,196 @@
+"""Stands in for Juju, and calls the outermost functions that hooks and actions use for backups.
+
+Everything here acts on the running machine.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import types
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+import errors
+from backup import keeper_files
+from backup.local.catalog import LocalCatalog
+from backup.remote import selection
+from backup.remote.error_map import RemoteError
+from backup.restore import fetch
+from cluster.analysis import revision_bump
+from cluster.maintenance.model import Hold
+from cluster.model.generation import RemoteBackup
+from cluster.model.mode import Mode, Stage
+from commands.framework.action_base import ActionError
+from commands.recovery import restore_source
+from hook.backups import last_backup
+from hook.backups.manager import Backups
+from hook.backups.sources import RestoreSources
+from hook.context.settings import Settings
+from keeper.maintenance import store as maintenance_store
+from simulation.backups import etcd
+from simulation.backups.world import CLOCK, FOLDER, Violation
+
+if TYPE_CHECKING:
+    from backup.admin.operations import Operations
+    from cluster.model.generation import Snapshot as Source
+    from simulation.backups.world import Application, Machine, Snapshot
+
+REFUSALS = (errors.Error, RemoteError, ActionError)
+
+
+class Peers:
+    """The peer relation. `failed` describes the last failure to prepare a recovery."""
+
+    def __init__(self, app: Application) -> None:
+        self._app = app
+        self.identity = ("etcd", "prod" if app.model in FOLDER else "other", f"{app.model}-89ab")
+        self.failed: dict[str, object] = {"failure": "", "replay_failed": False}
+
+    def generation(self) -> Any:
+        return self._app.generation
+
+    def restored(self) -> Any:
+        return self._app.restored
+
+    def state(self) -> dict[str, str]:
+        return {}
+
+    def ensure_backup_keys(self, _: object) -> Any:
+        return self._app.keys
+
+    def units(self) -> list[Any]:
+        return [
+            types.SimpleNamespace(name=each.name, alive=True, peer_url="url", **self.failed)
+            for each in self._app.machines
+        ]
+
+    def extras(self, unit: str) -> dict[str, str]:
+        machine = next(each for each in self._app.machines if each.name == unit)
+        return {"local-snapshots": LocalCatalog(unit, machine.data_root).to_json()}
+
+
+class Node:
+    """The parts of `hook.context.unit.Node` that backups use."""
+
+    application = "etcd"
+    local_url = "here"
+    mode = Mode(Stage.OWN_CLUSTER)
+
+    def __init__(self, machine: Machine) -> None:
+        options = machine.app.options
+        self.unit, self.peers = machine.name, Peers(machine.app)
+        self.root = types.SimpleNamespace(path=machine.data_root)
+        self.settings = Settings(
+            backup_interval=options["interval"],
+            backup_retention=options["retention"],
+            archive=bool(options["archive_interval"]),
+            archive_retention=options["archive_retention"],
+            cluster_name="" if machine.app.model in options["folder"] else options["folder"],
+            recover_total_loss=True,
+        )
+
+    def unit_endpoints(self) -> tuple[str, ...]:
+        return ("here",)
+
+    def current_admin_tls(self) -> None:
+        return None
+
+    def client(self) -> etcd.Client:
+        return etcd.CLIENT
+
+
+def build_backups(node: Node | None = None) -> Backups:
+    world = CLOCK.world
+    options = world.machine.app.options
+
+    def choose(name: str, wanted: bool) -> selection.Choice:
+        ready = selection.Choice(selection.RemoteState.READY, world.buckets[name].settings)
+        return ready if wanted and options["remote"] else selection.OFF
+
+    copy = choose("copy", options["copy"])
+    return Backups(node or Node(world.machine), choose("primary", True), options["folder"], copy)
+
+
+def build_operations() -> Operations:
+    return build_backups().build_operations()
+
+
+def configure_keeper() -> None:
+    """Write the keeper's files, as a hook does."""
+    world = CLOCK.world
+    machine, app = world.machine, world.machine.app
+    claimant, options = build_backups().claimant, dict(app.options)
+    options["copy"] = str(keeper_files.COPY) if options["copy"] and options["remote"] else ""
+    options["remote"] = str(keeper_files.REMOTE) if options["remote"] else ""
+    machine.config = keeper_files.Config(
+        machine.name, machine.member, ("here",), "here", "", "", "",
+        generation=app.generation.number, token=app.generation.token,
+        highest_revision=revision_bump.highest_known(app.generation),
+        application="etcd", model=claimant.model, model_uuid=claimant.model_uuid,
+        restored_from=claimant.continues, owner_wrote_at=claimant.owner_wrote_at,
+        workdir=f"{machine.data_root}/backup", keys=str(keeper_files.KEYS),
+        local_snapshot_interval=3600.0, remote_fingerprint=options["copy"], **options,
+    )  # fmt: skip
+    keeper_files.CONFIG.write(machine.config)
+    keeper_files.KEYS.write(app.keys)
+    keeper_files.REMOTE.write(world.buckets["primary"].settings)
+    keeper_files.COPY.write(world.buckets["copy"].settings)
+    hold = Hold.RESTORE if app.restoring else Hold.NONE
+    maintenance_store.INSTRUCTIONS.write(maintenance_store.Instructions(None, hold))
+
+
+class Chosen(NamedTuple):
+    """What `restore` is going to restore, and what it tells the operator."""
+
+    source: Source
+    warnings: tuple[str, ...]
+    message: str
+
+
+def choose_source(**params: object) -> Chosen:
+    """Return the source for the parameters of `restore`. Raise one of `REFUSALS` if it stops."""
+    node = Node(CLOCK.world.machine)
+    charm = types.SimpleNamespace(build_backups=build_backups)
+    params = {name.replace("_", "-"): value for name, value in params.items()}
+    with restore_source.open_source(charm, node, params) as found:
+        return Chosen(found.detail, found.warnings, "; ".join((*found.warnings, *found.notes)))
+
+
+def choose_latest() -> Chosen | None:
+    """Return the source of `restore time=latest`, or None if that stops."""
+    with contextlib.suppress(*REFUSALS):
+        return choose_source(time="latest")
+    return None
+
+
+def prepare(source: Source) -> Snapshot:
+    """Return the data that a unit builds from a source. Raise one of `REFUSALS` if it cannot."""
+    world, backups = CLOCK.world, build_backups()
+    remotes = backups.remotes_for(source) if isinstance(source, RemoteBackup) else (None, None)
+    with etcd.work_directory() as folder:
+        fetched = fetch.fetch(source, folder, remotes[0], None, remotes[1], backups.keys)
+    found = etcd.read(fetched.path)
+    if found.mixed:
+        raise Violation(f"a restore mixes two histories: {source}")
+    if found.state.revision != source.revision:
+        raise Violation(f"a restore does not reach its revision: {source}")
+    world.log(f"prepared {source.id} at {source.revision}")
+    return found
+
+
+def recover() -> tuple[Source, Snapshot] | None:
+    """Return what an automatic recovery from total loss reaches, or None if it waits."""
+    node = Node(CLOCK.world.machine)
+    for _ in range(4):
+        source, _ = RestoreSources(build_backups(node)).find_recovery_source()
+        if source is None:
+            return None
+        try:
+            return source, prepare(source)
+        except REFUSALS as error:
+            replay_failed = isinstance(error, fetch.ReplayError)
+            node.peers.failed = {"failure": str(error), "replay_failed": replay_failed}
+    return None
+
+
+def take_last_backup() -> None:
+    last_backup.take(build_backups(), 60.0, verify=False)

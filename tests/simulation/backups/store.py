@@ -1,0 +1,160 @@
+"""The simulated stores."""
+
+from __future__ import annotations
+
+import time
+from typing import TYPE_CHECKING
+
+from backup.catalog import listing
+from backup.catalog.listing import Listing
+from backup.remote import lsjson
+from backup.remote.error_map import Kind, RemoteError
+from backup.remote.settings import RemoteSettings
+from keeper import host
+from simulation.backups.world import CLOCK
+
+if TYPE_CHECKING:
+    import pathlib
+    from collections.abc import Callable, Iterable
+
+    from backup.catalog.repository import Catalog
+    from backup.keeper_files import Config
+
+BUCKET = RemoteSettings(config="[s]\ntype = s3\n", path="s:bucket")
+SECOND_BUCKET = RemoteSettings(config="[s]\ntype = s3\n", path="s:copies")
+SHARE = RemoteSettings(config="", path="/share")
+
+
+class Bucket:
+    """The objects of one store, each with its content and the true time of its upload.
+
+    Attributes:
+        originals: the earlier content of each damaged object.
+    """
+
+    def __init__(self, settings: RemoteSettings) -> None:
+        self.settings = settings
+        self.objects: dict[str, tuple[bytes, float]] = {}
+        self.originals: dict[str, bytes] = {}
+        self.unmounted: dict[str, tuple[bytes, float]] | None = None
+        self.down = self.read_only = False
+
+
+class Store(host.Store):
+    """The keeper's access to the buckets."""
+
+    def primary(self, config: Config) -> Remote:
+        return Remote(CLOCK.world.buckets["primary"])
+
+    def secondary(self, config: Config) -> Remote | None:
+        return Remote(CLOCK.world.buckets["copy"]) if config.copy else None
+
+    def uploader(self, folder: Remote) -> Remote:
+        return folder
+
+
+def open_remote(settings: RemoteSettings, *_: object, **__: object) -> Remote:
+    """Return the root of the bucket that some settings name."""
+    return Remote(CLOCK.world.buckets["copy" if settings.path == "s:copies" else "primary"])
+
+
+def read_catalog(catalog: Catalog) -> Listing:
+    """Do what `Catalog.read` does, without a copy of the manifests on disk."""
+    found = catalog.remote.read_all(listing.SNAPSHOTS)
+    if not found:
+        return Listing(())
+    entries = [lsjson.RemoteObject(name, len(data), at) for name, (data, at) in found.items()]
+    texts = {name: data.decode() for name, (data, _) in found.items()}
+    return listing.build_listing(entries, texts, time.time(), catalog._keys)
+
+
+class Remote:
+    """The parts of `rclone.Remote` that backups use, for one folder of a bucket."""
+
+    location = "the store"
+
+    def __init__(self, bucket: Bucket, place: str = "") -> None:
+        self._bucket, self._place = bucket, place
+        self.settings = bucket.settings
+
+    def _request(self, *, writes: bool = False) -> dict[str, tuple[bytes, float]]:
+        if CLOCK.world.on_request:
+            CLOCK.world.on_request()
+        if self._bucket.down:
+            raise RemoteError(Kind.UNREACHABLE, "the store is down")
+        if writes and self._bucket.read_only:
+            raise RemoteError(Kind.READ_ONLY, "the store is read-only")
+        return self._bucket.objects
+
+    def child(self, folder: str) -> Remote:
+        return Remote(self._bucket, f"{self._place}{folder}/")
+
+    def with_rate_limit(self, _: float) -> Remote:
+        return self
+
+    def check(self) -> None:
+        self._request(writes=True)
+
+    def check_visible(self) -> None:
+        self._request()
+
+    def abort_uploads(self, _: float) -> None:
+        pass
+
+    def list_folders(self, *_: object, **__: object) -> tuple[str, ...]:
+        return ()
+
+    def read_all(self, prefix: str = "") -> dict[str, tuple[bytes, float]]:
+        place = f"{self._place}{prefix}/" if prefix else self._place
+        objects = self._request().items()
+        return {name[len(place) :]: each for name, each in objects if name.startswith(place)}
+
+    def list(self, prefix: str = "") -> list[lsjson.RemoteObject]:
+        found = sorted(self.read_all(prefix).items())
+        return [lsjson.RemoteObject(name, len(data), at) for name, (data, at) in found]
+
+    def scan(self, prefix: str, on_entry: Callable[[lsjson.RemoteObject], object]) -> None:
+        for entry in self.list(prefix):
+            on_entry(entry)
+
+    def find(self, name: str) -> lsjson.RemoteObject | None:
+        found = self._request().get(self._place + name)
+        return found and lsjson.RemoteObject(name, len(found[0]), found[1])
+
+    def get_bytes(self, name: str, *_: object) -> bytes:
+        if found := self._request().get(self._place + name):
+            return found[0]
+        raise RemoteError(Kind.NOT_FOUND, f"{name} does not exist")
+
+    peek = get_bytes
+
+    def get(self, name: str, local: pathlib.Path, **_: object) -> None:
+        local.write_bytes(self.get_bytes(name))
+
+    def get_all(self, names: Iterable[str], local: pathlib.Path, _: int) -> None:
+        objects = self._request()
+        for name in names:
+            if found := objects.get(self._place + name):
+                (local / name).write_bytes(found[0])
+
+    def put(self, local: pathlib.Path | bytes, name: str, **_: object) -> None:
+        self.put_bytes(name, local if isinstance(local, bytes) else local.read_bytes())
+
+    def put_all(self, names: Iterable[str], local: pathlib.Path) -> None:
+        for name in names:
+            self.put(local / name, name)
+
+    def put_bytes(self, name: str, data: bytes) -> None:
+        objects = self._request(writes=True)
+        CLOCK.world.on_change("put", self._place + name, self._bucket)
+        objects[self._place + name] = data, CLOCK.world.now
+
+    def delete(self, name: str) -> bool:
+        objects = self._request(writes=True)
+        if self._place + name in objects:
+            CLOCK.world.on_change("delete", self._place + name, self._bucket)
+        return objects.pop(self._place + name, None) is not None
+
+    def delete_all(self, names: Iterable[str]) -> None:
+        for name in names:
+            self.delete(name)
