@@ -337,6 +337,12 @@ usage:
       x-allow-empty: true
       description: |
         Show only keys with this prefix, and count depth from its end.
+    since:
+      type: [string, integer]
+      description: |
+        Rank the prefixes by what they gained since an age such as 24h, a date and time with a
+        zone, or a revision. With authentication, also name the users that may write to each.
+        Adds the results since-revision and since-time.
     depth:
       type: integer
       minimum: 1
@@ -787,12 +793,12 @@ diff-backup:
   additionalProperties: false
 
 undelete:
-  description: Bring back deleted keys, without overwriting any.
+  description: Bring back deleted keys, or revert overwritten ones.
   x-help: |
     Restore deleted keys, selected by prefix, namespace or include, as they were just before their
     most recent deletion. With time or revision, restore all that were deleted since. Existing keys
-    are never overwritten. Locks, elections and keys whose lease has expired are skipped. To undo
-    overwritten values, use restore.
+    keep their values, unless you add overwrite. Locks, elections and keys whose lease has expired
+    are skipped.
   params:
     time:
       type: [string, number]
@@ -807,6 +813,12 @@ undelete:
       minimum: 1
       description: |
         The point in time as an etcd revision, instead of time.
+    overwrite:
+      type: boolean
+      default: false
+      description: |
+        Also put back the values that were overwritten since the time or revision. Keys that were
+        created since then, or written after the preview, are left alone.
     until:
       type: integer
       minimum: 1

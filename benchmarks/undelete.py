@@ -45,7 +45,7 @@ def measure() -> Iterator[Figure]:
         log(f"Writing {_KEYS:,} keys")
         for first in range(0, _KEYS, _BATCH):
             entries = [_entry(number) for number in range(first, first + _BATCH)]
-            bulk.create_all(site.online.transport, entries)
+            bulk.write_all(site.online.transport, entries)
         site.wait_archived(site.online.revision())
 
         before = time.time()

@@ -124,6 +124,15 @@ class ControlPlane:
         assert status < 300, f"{method} {path}: {status} {text}"
         return json.loads(text)
 
+    @contextlib.contextmanager
+    def watch(self, path: str, since: str) -> Iterator[Iterator[Any]]:
+        """Watch a collection from a resource version, and yield an iterator over the events."""
+        with contextlib.closing(self._connect()) as connection:
+            connection.request("GET", f"{path}?watch=true&resourceVersion={since}")
+            with connection.getresponse() as response:
+                assert response.status == 200, response.read()
+                yield map(json.loads, response)
+
     def exists(self, path: str) -> bool:
         try:
             return self._send("GET", path)[0] == 200
@@ -159,11 +168,13 @@ class ControlPlane:
                         found[f"{name}/{item['metadata']['name']}"] = item["metadata"]
         return found
 
-    def _send(self, method: str, path: str, body: object = None) -> tuple[int, bytes]:
-        connection = http.client.HTTPSConnection(
+    def _connect(self) -> http.client.HTTPSConnection:
+        return http.client.HTTPSConnection(
             "127.0.0.1", self._port, context=self._context, timeout=_TIMEOUT
         )
-        with contextlib.closing(connection):
+
+    def _send(self, method: str, path: str, body: object = None) -> tuple[int, bytes]:
+        with contextlib.closing(self._connect()) as connection:
             payload = None if body is None else json.dumps(body)
             connection.request(method, path, payload, {"Content-Type": "application/json"})
             response = connection.getresponse()

@@ -27,19 +27,22 @@ from values import juju_run
 from values.action_params import format_params
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
+    from collections.abc import Callable, Iterable, Iterator, Sequence
 
 _LIST_BYTES = 12_000  # limit for each list of skipped keys; a Juju result holds about 128 KiB
+_TABLE_BYTES = 100_000  # limit for the table of keys to restore in an action's result
 _MAX_KEY_LENGTH = 500  # characters of a key in a table
 _MAX_NAMESPACES = 5  # the most namespaces that one warning names
 _MAX_OBJECTS = 20  # the most Services or cluster-scoped objects that one warning names
 _EXPLANATIONS = {
-    SkipReason.EXISTS: "with another value now",
+    SkipReason.EXISTS: "with another value now, which overwrite would revert",
+    SkipReason.WRITTEN_LATER: "that a client wrote after the revision in until",
+    SkipReason.CREATED: "created since then",
     SkipReason.LEASE_EXPIRED: "whose lease has expired",
     SkipReason.LOCK: "of locks or elections",
     SkipReason.EXCLUDED: "matching an exclude pattern",
-    SkipReason.TRANSIENT: "of Kubernetes events or leader elections",
-    SkipReason.TERMINATING: "that Kubernetes would delete again",
+    SkipReason.TRANSIENT: "of events or leader elections",
+    SkipReason.TERMINATING: "that Kubernetes was already deleting",
     SkipReason.TOO_LARGE: "too large to write. Raise the option max-request-bytes, and try again",
 }
 
@@ -54,6 +57,7 @@ class UndeleteRequest(msgspec.Struct, frozen=True):
     revision: int = 0
     time_text: str = ""
     until: int = 0
+    overwrite: bool = False
     save_to: str = ""
     confirm: bool = False
 
@@ -74,13 +78,14 @@ class UndeleteRequest(msgspec.Struct, frozen=True):
             "namespace": self.namespace,
             "include": ",".join(self.include),
             "exclude": ",".join(self.exclude),
+            "overwrite": self.overwrite,
         }
         return {name: value for name, value in params.items() if value}
 
 
 @registry.shared("undelete", "undelete PREFIX")
 def _undelete(host: Host, time: str = "", **params: Any) -> CommandResult:
-    """Restore the most recently deleted keys, or all since a point in time."""
+    """Restore the most recently deleted keys, or undo changes since a point in time."""
     site = Site(host.client, host.backups, host.root.path / "backup", host.config.quota)
     in_juju = functools.partial(format_action, generation.unit_name(host.config.member))
     request = UndeleteRequest(time_text=time, **params)
@@ -98,7 +103,9 @@ def format_admin_command(request: UndeleteRequest) -> str:
     """Return the `etcd-admin` command for a request."""
     params = request.to_params()
     params.pop("prefix", "")
-    words = [f"--{name}={value}" for name, value in params.items()]
+    words = [
+        f"--{name}" if value is True else f"--{name}={value}" for name, value in params.items()
+    ]
     words += ["--confirm"] * request.confirm
     if request.prefix.startswith("-"):
         words += ["--", request.prefix]
@@ -112,7 +119,7 @@ def run(
     request: UndeleteRequest,
     format_command: Callable[[UndeleteRequest], str] = format_admin_command,
 ) -> CommandResult:
-    """Restore deleted keys, or only list them without `confirm`.
+    """Restore deleted or overwritten keys, or only list them without `confirm`.
 
     The errors are those of `procedure.undelete`.
     """
@@ -123,15 +130,10 @@ def run(
         request.revision,
         request.time_text,
         until=request.until,
+        overwrite=request.overwrite,
         confirm=request.confirm,
         save_to=request.save_to,
     )
-    keys = [_decode(key) for key in outcome.first_keys]
-    skipped = [
-        (key, reason.value)
-        for reason, found in outcome.first_skipped.items()
-        for key in _first_that_fit(found)
-    ]
 
     def command(revision: int, until: int, *, confirm: bool = False) -> str:
         # Name revisions, because an age such as 10m would mean a later point by then.
@@ -140,30 +142,43 @@ def run(
         )
 
     results = {"revision": str(outcome.revision)}
-    warnings = list(_warnings(outcome, selection))
-    lines = list(
-        _summary(outcome, request, truncated=len(skipped) < sum(outcome.skipped.values()))
-    )
+    lines = list(_summary(outcome, request))
     if not request.confirm:
         results["run"] = command(outcome.revision, outcome.until, confirm=True)
-        lines.append(
-            f"Nothing was changed yet. To continue, run `{results['run']}`"
-            if outcome.restored
-            else "Nothing was changed."
-        )
-    results["message"] = "\n".join([*(f"Warning: {each}." for each in warnings), *lines])
-    if warnings:
+        advice = f" yet. To continue, run `{results['run']}`" if outcome.restored else "."
+        lines.append(f"Nothing was changed{advice}")
+    elif outcome.replaced:
+        results["undo"] = command(outcome.replaced.start - 1, outcome.replaced[-1])
+        lines.append(f"To get the replaced values back, preview `{results['undo']}`")
+    if warnings := list(_warnings(outcome, selection)):
         results["warning"] = ". ".join(warnings)
     if (first := outcome.findings.first_deletion(selection.root)) and first.began:
         results["better-revision"] = str(first.began - 1)
-    earlier = [
-        (_describe(each), command(each.deletes.first - 1, each.deletes.last))
+    earlier = {
+        _describe(each): command(each.deletes.first - 1, each.deletes.last)
         for each in (outcome.found.earlier if outcome.found else ())
-    ]
+    }
+    return _build_result(
+        outcome, results, [f"Warning: {each}." for each in warnings], lines, earlier
+    )
+
+
+def _build_result(
+    outcome: UndeleteOutcome,
+    results: dict[str, str],
+    warnings: list[str],
+    summary: list[str],
+    earlier: dict[str, str],
+) -> CommandResult:
+    """Add the lists of keys to the results. `earlier` maps deletions to their commands."""
+    results = {**results, "message": "\n".join([*warnings, *summary])}
+    changes = [(_decode(key), replaces) for key, replaces in outcome.first_keys]
+    skipped = _list_skipped(outcome)
     data: dict[str, Any] = {
         **results,
-        "earlier": [{"deletion": text, "preview": preview} for text, preview in earlier],
-        "keys": keys,
+        "earlier": [{"deletion": text, "preview": preview} for text, preview in earlier.items()],
+        "keys": [key for key, _ in changes],
+        "overwritten": [key for key, replaces in changes if replaces],
         "restored": outcome.restored,
         "conflicts": [
             {"service": each.service, "address": each.address, "taken-by": each.taken_by}
@@ -173,31 +188,59 @@ def run(
         "skipped": [{"key": key, "reason": reason} for key, reason in skipped],
         "skipped-counts": {reason.value: count for reason, count in outcome.skipped.items()},
     }
-    results["keys"] = formatting.format_table(("KEY",), [(_shorten(key),) for key in keys])
-    results["restored"] = str(outcome.restored)
-    if skipped:
-        results["skipped"] = "\n".join(f"{reason}: {_shorten(key)}" for key, reason in skipped)
-    if earlier:
-        results["earlier"] = "\n".join(
-            f"{text}. Preview:\n  {preview}" for text, preview in earlier
-        )
+    lists = {
+        "skipped": "\n".join(f"{reason}: {_shorten(key)}" for key, reason in skipped)
+        + _mention_rest(sum(outcome.skipped.values()) - len(skipped)),
+        "earlier": "\n".join(f"{text}. Preview:\n  {line}" for text, line in earlier.items()),
+    }
+    lists = {name: text for name, text in lists.items() if text}
     parts = (
-        *(f"Warning: {each}." for each in warnings),
-        results["keys"],
-        f"Skipped:\n{results['skipped']}" if skipped else "",
-        f"Earlier deletions:\n{results['earlier']}" if earlier else "",
-        *lines,
+        *warnings,
+        _format_keys(changes, outcome.restored),
+        *(f"{name.capitalize()}:\n{text}" for name, text in lists.items()),
+        *summary,
     )
-    return CommandResult("\n".join(part for part in parts if part), data, results)
+    # A row of the table may be padded to the full width.
+    fitting = _count_fitting((key for key, _ in changes), _TABLE_BYTES, formatting.WIDTH)
+    results |= lists | {
+        "restored": str(outcome.restored),
+        "keys": _format_keys(changes[:fitting], outcome.restored),
+    }
+    return CommandResult("\n".join(parts), data, results)
 
 
-def _summary(
-    outcome: UndeleteOutcome, request: UndeleteRequest, *, truncated: bool
-) -> Iterator[str]:
+def _format_keys(changes: Sequence[tuple[str, bool]], total: int) -> str:
+    if any(replaces for _, replaces in changes):
+        rows = [
+            ("overwritten" if replaces else "deleted", _shorten(key)) for key, replaces in changes
+        ]
+        table = formatting.format_table(("WAS", "KEY"), rows)
+    else:
+        table = formatting.format_table(("KEY",), [(_shorten(key),) for key, _ in changes])
+    return table + _mention_rest(total - len(changes))
+
+
+def _list_skipped(outcome: UndeleteOutcome) -> list[tuple[str, str]]:
+    listed: list[tuple[str, str]] = []
+    for reason, keys in outcome.first_skipped.items():
+        names = [_decode(key) for key in keys]
+        fitting = _count_fitting(names, _LIST_BYTES, len(f"{reason.value}: \n"))
+        listed += [(name, reason.value) for name in names[:fitting]]
+    return listed
+
+
+def _mention_rest(count: int) -> str:
+    return f"\n{count} more are not shown. save-to lists them all." if count else ""
+
+
+def _summary(outcome: UndeleteOutcome, request: UndeleteRequest) -> Iterator[str]:
     """Yield the lines that say what was restored and what was not."""
-    keys = "1 deleted key" if outcome.restored == 1 else f"{outcome.restored} deleted keys"
+    keys = _count_keys(outcome.restored)
     verb = ("was" if outcome.restored == 1 else "were") if request.confirm else "would be"
-    yield f"{keys} {verb} restored from revision {outcome.revision}."
+    if request.overwrite:
+        yield f"{keys} {verb} reverted to revision {outcome.revision}."
+    else:
+        yield f"{keys.replace(' ', ' deleted ')} {verb} restored from revision {outcome.revision}."
     if outcome.found and (latest := outcome.found.latest):
         when = f", at {manifest.format_time(latest.at)}" if latest.at else ""
         yield f"That is just before the most recent deletion{when}."
@@ -206,15 +249,15 @@ def _summary(
     elif request.namespace and not request.revision and not request.time_text:
         yield "That is just before the deletion of the namespace began."
     if outcome.findings.existed and not outcome.restored and not outcome.skipped:
-        yield "No selected key is missing."
+        yield (
+            "No selected key has changed." if request.overwrite else "No selected key is missing."
+        )
     elif outcome.backup:
         yield f"The keys come from backup {outcome.backup}."
     for reason, count in outcome.skipped.items():
         yield f"Skipped {_count_keys(count)} {_EXPLANATIONS[reason]}."
     if request.save_to:
         yield f"The full list is in {request.save_to}."
-    elif truncated or outcome.restored > len(outcome.first_keys):
-        yield "Not all keys are shown. Use save-to for the full list."
 
 
 def _describe(deletion: Deletion) -> str:
@@ -308,10 +351,10 @@ def _join(names: Sequence[str]) -> str:
     return ", ".join(map(_shorten, names[:_MAX_OBJECTS])) + more
 
 
-def _first_that_fit(keys: Sequence[bytes]) -> list[str]:
-    names = [_decode(key) for key in keys]
-    sizes = itertools.accumulate(len(_shorten(name).encode()) for name in names)
-    return [name for name, size in zip(names, sizes, strict=True) if size <= _LIST_BYTES]
+def _count_fitting(keys: Iterable[str], limit: int, overhead: int) -> int:
+    """Return how many of the first keys fit in `limit` bytes, if each needs `overhead` more."""
+    sizes = itertools.accumulate(len(_shorten(key).encode()) + overhead for key in keys)
+    return sum(1 for _ in itertools.takewhile(lambda size: size <= limit, sizes))
 
 
 def _decode(key: bytes) -> str:

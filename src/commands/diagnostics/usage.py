@@ -10,6 +10,7 @@ import msgspec
 
 import errors
 from backup.catalog.listing import format_duration
+from commands.diagnostics.usage_growth import Growth, Sources
 from commands.framework import registry
 from commands.framework.host import Host
 from commands.framework.result import CommandResult
@@ -47,6 +48,7 @@ class UsageRequest(msgspec.Struct, frozen=True):
     top: int = 20
     sort: str = "size"
     sample: str = "5s"
+    since: str = ""
 
     def sample_seconds(self) -> float:
         """Return `sample` in seconds."""
@@ -114,12 +116,13 @@ class _Database(msgspec.Struct, frozen=True):
 @registry.shared("usage", "usage PREFIX")
 def _usage(host: Host, **params: Any) -> CommandResult:
     """Show what fills the database, and when it will be full."""
-    return run(host.client, host.root.etcd_dir, UsageRequest(**params))
+    return run(host.client, host.root.etcd_dir, Sources(host.backups), UsageRequest(**params))
 
 
 def run(
     connect: Callable[[], contextlib.AbstractContextManager[Client]],
     data_dir: pathlib.Path,
+    sources: Sources,
     request: UsageRequest,
 ) -> CommandResult:
     """Describe the database of this unit's member.
@@ -129,10 +132,16 @@ def run(
     Raises:
         RequestError: a parameter is invalid.
         errors.EtcdError: the database cannot be read.
+        errors.BackupError, RemoteError: the state at `since` cannot be found or read.
     """
     sample = request.sample_seconds()
     prefix = request.prefix.encode()
-    with scan.scan(data_dir, sample) as found:
+    since = request.since.strip()
+    with contextlib.ExitStack() as stack:
+        gains = Growth(stack.enter_context(connect()), sources, data_dir, since) if since else None
+        found = stack.enter_context(scan.scan(data_dir, sample, gains.revision if gains else 0))
+        if gains:
+            gains.complete(found, prefix)
         groups = found.tally.by_prefix(prefix, request.depth, request.top + 1, request.sort)
         total = found.tally.total()
         selected = found.tally.total(prefix) if prefix else total
@@ -144,8 +153,12 @@ def run(
     limits = forecast.SizeLimits(room.limit, *etcd_config.auto_compaction())
     database = _Database(found, total, limits, status, growth, room)
 
-    rows = [_row(each.label[:_MAX_LABEL], each, database) for each in groups]
-    lines = [format_table(_COLUMNS, [*rows, _row("(total)", selected, database)])]
+    labelled = [(each.label[:_MAX_LABEL], each) for each in groups]
+    if gains:
+        lines = [gains.format_table(labelled, selected), *map(wrap, gains.describe())]
+    else:
+        rows = [_row(*each, database) for each in (*labelled, ("(total)", selected))]
+        lines = [format_table(_COLUMNS, rows)]
     if truncated:
         lines.append(
             f"Only the first {request.top} prefixes are shown. Increase the top parameter to see "
@@ -166,6 +179,7 @@ def run(
         "history-bytes": total.history_bytes,
         "seconds-to-quota": database.seconds_to_quota(),
         "forecast": " ".join(outlook),
+        **(gains.summarise() if gains else {}),
     }
     data = {
         **summary,
@@ -173,8 +187,8 @@ def run(
         "sample-seconds": round(found.seconds, 3),
         "exact": found.exact,
         "truncated": truncated,
-        "total": _record(selected, found.seconds),
-        "prefixes": [_record(each, found.seconds) for each in groups],
+        "total": _record(selected, found.seconds, gains),
+        "prefixes": [_record(each, found.seconds, gains) for each in groups],
     }
     results = {key: str(value) for key, value in summary.items() if value is not None}
     return CommandResult("\n".join(lines), data, results, "usage")
@@ -202,7 +216,7 @@ def _row(label: str, group: PrefixUsage, database: _Database) -> tuple[str, ...]
     )
 
 
-def _record(group: PrefixUsage, seconds: float) -> dict[str, Any]:
+def _record(group: PrefixUsage, seconds: float, gains: Growth | None) -> dict[str, Any]:
     return {
         "prefix": group.prefix.decode(errors="backslashreplace"),
         "keys": group.keys,
@@ -213,6 +227,7 @@ def _record(group: PrefixUsage, seconds: float) -> dict[str, Any]:
         "leases": group.leases,
         "writes-per-second": round(group.writes / seconds, 3) if seconds else None,
         "bytes-per-second": round(group.written_bytes / seconds) if seconds else None,
+        **(gains.record(group) if gains else {}),
     }
 
 

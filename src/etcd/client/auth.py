@@ -7,7 +7,7 @@ import secrets
 from typing import TYPE_CHECKING
 
 from cluster.access.accounts import AuthChange, AuthOperation
-from cluster.access.model import ROLE_PREFIX, ROOT, AuthStore, Permission
+from cluster.access.model import READ, ROLE_PREFIX, ROOT, AuthStore, Permission
 from etcd import proto
 
 if TYPE_CHECKING:
@@ -16,6 +16,8 @@ if TYPE_CHECKING:
     from etcd.client.api import Client
 
 log = logging.getLogger(__name__)
+
+ALL_KEYS = Permission.for_prefix("")
 
 
 def new_password() -> str:
@@ -40,6 +42,26 @@ def read_store(client: Client) -> AuthStore:
         user_roles={user: _read_roles(client, user) for user in users & {ROOT, *marked}},
         permissions={user: _read_permissions(client, ROLE_PREFIX + user) for user in marked},
     )
+
+
+def read_write_permissions(client: Client) -> dict[str, frozenset[Permission]]:
+    """Return the permissions with which each user may write. An administrator has `ALL_KEYS`.
+
+    Raises:
+        errors.EtcdError: etcd does not respond, or `client` is no administrator.
+    """
+    users = _decode_names(
+        client.transport.call("Auth/UserList", proto.AuthUserListRequest()).users
+    )
+    roles = {user: _read_roles(client, user) for user in users}
+    granted = {
+        role: {ALL_KEYS} if role == ROOT else _read_permissions(client, role)
+        for role in {role for own in roles.values() for role in own}
+    }
+    return {
+        user: frozenset(each for role in own for each in granted[role] if each.mode != READ)
+        for user, own in roles.items()
+    }
 
 
 def apply_changes(

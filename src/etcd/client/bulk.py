@@ -1,4 +1,4 @@
-"""Read and create many keys, with requests and timeouts that are sized by bytes.
+"""Read and write many keys, with requests and timeouts that are sized by bytes.
 
 Keys and snapshots are encoded and decoded with `protowire`, which is several times faster than the
 classes in `proto`.
@@ -26,23 +26,30 @@ _BASE_TIMEOUT = 20.0  # seconds; etcd serves nothing while it applies a large de
 _SLOW_RATE = 2 << 20  # bytes per second that a busy member is expected to manage
 _ID_RANGE = 1 << 64  # lease IDs are signed 64-bit integers
 
-_HEADER, _KVS, _MORE, _COUNT = 1, 2, 3, 4  # fields of RangeResponse
+_HEADER, _KVS, _MORE, _COUNT = 1, 2, 3, 4  # fields of RangeResponse; TxnResponse has a header too
 _HEADER_REVISION = 3  # field of ResponseHeader
 _COMPARE, _SUCCESS = 1, 2  # fields of TxnRequest
 _SUCCEEDED = 2  # field of TxnResponse, which also has a response for each key
 _COMPARE_KEY = 3  # field of Compare
-_NOT_CREATED = int_field(2, 1) + int_field(5, 0)  # Compare: the creation revision is 0
+_COMPARE_MOD_REVISION = 6  # field of Compare
+_TARGET_MOD_REVISION = int_field(2, 2)  # Compare: test the revision of the key's last write
 _REQUEST_PUT = 2  # field of RequestOp
 _PUT_KEY, _PUT_VALUE, _PUT_LEASE = 1, 2, 3  # fields of PutRequest
 _BLOB = 3  # field of SnapshotResponse
 
 
 class NewKey(NamedTuple):
-    """A key to create. A `lease` of 0 means none."""
+    """A key to write.
+
+    Attributes:
+        lease: the ID of its lease, or 0 for none.
+        replaces: the revision of the value to replace, or 0 if the key must not exist.
+    """
 
     key: bytes
     value: bytes
     lease: int
+    replaces: int = 0
 
 
 class _Page(NamedTuple):
@@ -112,20 +119,24 @@ def get(transport: Transport, key: bytes, revision: int = 0) -> KeyValue | None:
     return next(iter(_read_page(transport, key, b"", 1, revision).entries), None)
 
 
-def create_all(transport: Transport, entries: Sequence[NewKey]) -> bool:
-    """Create keys in one transaction. If any of them exists, write none and return False.
+def write_all(transport: Transport, entries: Sequence[NewKey]) -> int:
+    """Write keys in one transaction, and return its revision.
 
-    The request is repeated after a failure, so False can also mean that an earlier attempt
-    created the keys.
+    If any key does not match its `replaces`, write none and return 0. The request is repeated
+    after a failure, so 0 can also mean that an earlier attempt wrote the keys.
     """
     fields: list[bytes] = []
-    for key, value, lease in entries:
+    for key, value, lease, replaces in entries:
         put = bytes_field(_PUT_KEY, key) + bytes_field(_PUT_VALUE, value)
         put += int_field(_PUT_LEASE, lease % _ID_RANGE)
-        fields.append(bytes_field(_COMPARE, _NOT_CREATED + bytes_field(_COMPARE_KEY, key)))
+        unchanged = _TARGET_MOD_REVISION + int_field(_COMPARE_MOD_REVISION, replaces)
+        fields.append(bytes_field(_COMPARE, unchanged + bytes_field(_COMPARE_KEY, key)))
         fields.append(bytes_field(_SUCCESS, bytes_field(_REQUEST_PUT, put)))
     request = b"".join(fields)
-    return bool(protowire.get_int(_call(transport, "KV/Txn", request, len(request)), _SUCCEEDED))
+    response = _call(transport, "KV/Txn", request, len(request))
+    if not protowire.get_int(response, _SUCCEEDED):
+        return 0
+    return protowire.get_int(protowire.get_bytes(response, _HEADER), _HEADER_REVISION)
 
 
 def lease_ids(transport: Transport) -> set[int]:

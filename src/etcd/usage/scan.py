@@ -8,6 +8,7 @@ every thousand revisions that it sends, the member loads all remaining history i
 from __future__ import annotations
 
 import contextlib
+import itertools
 import time
 from typing import TYPE_CHECKING
 
@@ -67,9 +68,18 @@ def _read_state(file: bbolt.File) -> _State:
     return _State(bbolt.revision(file), bbolt.compacted_revision(file), compacting, file.meta.size)
 
 
+def read_history(data_dir: pathlib.Path) -> range:
+    """Return the revisions that a member's database has. The errors are as for `scan`."""
+    with _reading(data_dir) as path:
+        state = bbolt_live.read(path, _read_state)
+    return range(state.compacted, max(state.revision, state.compacted) + 1)
+
+
 @contextlib.contextmanager
-def scan(data_dir: pathlib.Path, sample: float = 0.0) -> Generator[Scan]:
+def scan(data_dir: pathlib.Path, sample: float = 0.0, since: int = 0) -> Generator[Scan]:
     """Read a member's database. The result's `tally` can be queried until the block exits.
+
+    The revision `since` becomes the tally's baseline. That is right only if it is not compacted.
 
     New writes are counted over at least `sample` seconds, or not at all if that is 0. The time
     that it takes to read the database is part of the sample.
@@ -79,27 +89,17 @@ def scan(data_dir: pathlib.Path, sample: float = 0.0) -> Generator[Scan]:
         errors.UnreadableError: it cannot be read now, or there is no room for temporary files.
     """
     with tally.create() as sizes:
-        yield _fill(sizes, data_dir / "member" / "snap" / "db", sample)
+        with _reading(data_dir) as path:
+            found = _fill(sizes, path, sample, since)
+        yield found
 
 
-def _fill(sizes: Tally, path: pathlib.Path, sample: float) -> Scan:
-    milestones: list[int] = []
+@contextlib.contextmanager
+def _reading(data_dir: pathlib.Path) -> Generator[pathlib.Path]:
+    """Yield the path of a member's database, and explain any error in reading it."""
+    path = data_dir / "member" / "snap" / "db"
     try:
-        first = bbolt_live.read(path, _read_state)
-        began = time.monotonic()
-        seconds = 0.0
-        with progress.phase("Reading the database") as phase:
-            rows = bbolt_live.iter_rows(path, 0, first.revision)
-            sizes.add(_with_progress(rows, phase, milestones))
-        last = bbolt_live.read(path, _read_state)
-        exact = not first.compacting and first.compacted == last.compacted
-        if sample:
-            with progress.phase("Measuring the write rate"):
-                time.sleep(max(began + sample - time.monotonic(), 0.0))
-                last = bbolt_live.read(path, _read_state)
-                seconds = time.monotonic() - began
-                rows = bbolt_live.iter_rows(path, first.revision + 1, last.revision)
-                sizes.add(rows, sampled=True)
+        yield path
     except FileNotFoundError as error:
         raise errors.DataError(
             "This unit has no etcd database yet. Run the command on a unit that is a member of "
@@ -111,6 +111,28 @@ def _fill(sizes: Tally, path: pathlib.Path, sample: float) -> Scan:
         raise errors.DataError(
             f"{path} is damaged: {error}. Run the command on another unit"
         ) from error
+
+
+def _fill(sizes: Tally, path: pathlib.Path, sample: float, since: int) -> Scan:
+    milestones: list[int] = []
+    first = bbolt_live.read(path, _read_state)
+    began = time.monotonic()
+    seconds = 0.0
+    with progress.phase("Reading the database") as phase:
+        rows = _with_progress(bbolt_live.iter_rows(path, 0, first.revision), phase, milestones)
+        for is_earlier, part in itertools.groupby(rows, lambda row: row.revision <= since):
+            sizes.add(part)
+            if is_earlier:
+                sizes.mark_baseline()
+    last = bbolt_live.read(path, _read_state)
+    exact = not first.compacting and first.compacted == last.compacted
+    if sample:
+        with progress.phase("Measuring the write rate"):
+            time.sleep(max(began + sample - time.monotonic(), 0.0))
+            last = bbolt_live.read(path, _read_state)
+            seconds = time.monotonic() - began
+            rows = bbolt_live.iter_rows(path, first.revision + 1, last.revision)
+            sizes.add(rows, sampled=True)
     exact = exact and last.compacted <= first.revision
     revision = last.revision if sample else first.revision
     revisions = revision - first.revision

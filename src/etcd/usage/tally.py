@@ -28,16 +28,18 @@ _CACHE_KIB = 16 << 10
 _STEM = re.compile(rb"[A-Za-z]+[-_:.]?")
 
 # `live` is the size of the key's newest row, or 0 if it is deleted. `stored` includes history.
+# `live_then` and `stored_then` are the same at the baseline, the earlier state to compare with.
 _SCHEMA = f"""
 PRAGMA cache_size = -{_CACHE_KIB};
 PRAGMA temp_store = FILE;
 PRAGMA journal_mode = OFF;
 CREATE TABLE keys (
-    key BLOB PRIMARY KEY, live, lease, stored, changes, writes, written, grown
+    key BLOB PRIMARY KEY, live, lease, stored, changes, writes, written, grown,
+    live_then, stored_then
 ) WITHOUT ROWID;
 """
 _ADD_ROW = """
-INSERT INTO keys VALUES (?, ?, ?, ?, 1, ?, ?, ?) ON CONFLICT (key) DO UPDATE SET
+INSERT INTO keys VALUES (?, ?, ?, ?, 1, ?, ?, ?, 0, 0) ON CONFLICT (key) DO UPDATE SET
     live = excluded.live,
     lease = excluded.lease,
     stored = stored + excluded.stored,
@@ -46,20 +48,29 @@ INSERT INTO keys VALUES (?, ?, ?, ?, 1, ?, ?, ?) ON CONFLICT (key) DO UPDATE SET
     written = written + excluded.written,
     grown = grown + excluded.writes * (excluded.live - live)
 """
+_ADD_BASELINE = """
+INSERT INTO keys VALUES (?1, 0, NULL, 0, 0, 0, 0, 0, ?2, ?2) ON CONFLICT (key) DO UPDATE SET
+    live_then = ?2, stored_then = ?2
+"""
 _SUM_BY_PREFIX = """
 SELECT {group}, SUM(live > 0), SUM(live), SUM(changes - (live > 0)), SUM(stored - live),
-    COUNT(lease), COUNT(DISTINCT lease), SUM(writes), SUM(written), SUM(grown)
+    COUNT(lease), COUNT(DISTINCT lease), SUM(writes), SUM(written), SUM(grown),
+    SUM((live > 0) - (live_then > 0)) AS gained_keys, SUM(live - live_then) AS gained_live,
+    SUM(stored - stored_then) AS gained
 FROM keys WHERE key >= :prefix AND (:prefix = x'' OR substr(key, 1, length(:prefix)) = :prefix)
 """
-_RANKED = "GROUP BY 1 ORDER BY {order} DESC, SUM(stored) DESC, 1 LIMIT :top"
+_RANKED = """
+GROUP BY 1 HAVING gained OR gained_keys OR gained_live
+ORDER BY {order} DESC, gained DESC, 1 LIMIT :top
+"""
 ORDERS = {
-    "size": "SUM(stored)",
-    "keys": "SUM(live > 0)",
-    "history": "SUM(stored - live)",
+    "size": "gained",
+    "keys": "gained_keys",
+    "history": "gained - gained_live",
     "writes": "SUM(writes)",
     "leases": "COUNT(DISTINCT lease)",
 }
-"""The orders in which prefixes can be ranked."""
+"""The orders in which prefixes can be ranked. Without a baseline, all they have is gained."""
 
 
 class PrefixUsage(msgspec.Struct, frozen=True):
@@ -76,6 +87,9 @@ class PrefixUsage(msgspec.Struct, frozen=True):
         writes: the number of puts and deletes during the sample.
         written_bytes: their size.
         grown_bytes: how much they changed `live_bytes`.
+        gained_keys: how much `keys` has changed since the baseline.
+        gained_live_bytes: the same for `live_bytes`.
+        gained_bytes: the same for `stored_bytes`.
     """
 
     prefix: bytes
@@ -88,6 +102,9 @@ class PrefixUsage(msgspec.Struct, frozen=True):
     writes: int = 0
     written_bytes: int = 0
     grown_bytes: int = 0
+    gained_keys: int = 0
+    gained_live_bytes: int = 0
+    gained_bytes: int = 0
 
     @property
     def stored_bytes(self) -> int:
@@ -140,6 +157,17 @@ class Tally:
         """
         self._database.executemany(_ADD_ROW, _to_records(rows, int(sampled)))
 
+    def mark_baseline(self) -> None:
+        """Make the rows that were counted so far the baseline."""
+        self._database.execute("UPDATE keys SET live_then = live, stored_then = stored")
+
+    def set_baseline(self, entries: Iterable[KeyValue]) -> None:
+        """Make keys that were read from another server the baseline. They have no history."""
+        self._database.execute("UPDATE keys SET live_then = 0, stored_then = 0")
+        self._database.executemany(
+            _ADD_BASELINE, ((each.key, _row_size(each)) for each in entries)
+        )
+
     def total(self, prefix: bytes = b"") -> PrefixUsage:
         """Return the sums over all keys with a prefix."""
         query = _SUM_BY_PREFIX.format(group=":prefix")
@@ -152,7 +180,8 @@ class Tally:
         """Group the keys under `prefix` by sub-prefix, and return the usage of the top groups.
 
         `group_of` explains how `depth` forms the groups. They are ranked by `order`, which is one
-        of `ORDERS`, and the first `top` groups are returned.
+        of `ORDERS`, and the first `top` groups are returned. Groups that are the same as at the
+        baseline are left out.
         """
         group = functools.partial(group_of, prefix=prefix, depth=depth)
         self._database.create_function("group_of", 1, group)
@@ -177,6 +206,14 @@ def create() -> Generator[Tally]:
             f"Cannot add up the sizes of the keys: {error}. Free some space in /var/tmp, and try "
             "again"
         ) from error
+
+
+def _row_size(entry: KeyValue) -> int:
+    """Return the size of a key's row in etcd's database, which is a `mvccpb.KeyValue`."""
+    texts = (len(entry.key), len(entry.value))
+    numbers = (entry.create_revision, entry.mod_revision, entry.version, entry.lease % (1 << 64))
+    # Each field that is not empty has a tag, and its value or length in groups of seven bits.
+    return sum(texts) + sum(1 + (n.bit_length() + 6) // 7 for n in (*texts, *numbers) if n)
 
 
 def _to_records(rows: Iterable[Row], sampled: int) -> Iterator[tuple[object, ...]]:

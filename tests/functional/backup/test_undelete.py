@@ -41,7 +41,7 @@ class Cluster:
     def fill(self, count, value=b"v", name=b"/app/%06d", batch=100):
         for first in range(0, count, batch):
             numbers = range(first, min(first + batch, count))
-            bulk.create_all(self.client.transport, [NewKey(name % n, value, 0) for n in numbers])
+            bulk.write_all(self.client.transport, [NewKey(name % n, value, 0) for n in numbers])
 
     def delete_all(self):
         """Delete every key in one request, and return the revision before that."""
@@ -160,7 +160,7 @@ def test_keys_are_written_in_order_of_creation(cluster, monkeypatch):
 
 def test_interrupted_undelete_can_be_repeated(cluster, monkeypatch, tmp_path):
     cluster.fill(1000)
-    expected, create_all, calls = cluster.values(), bulk.create_all, []
+    expected, write_all, calls = cluster.values(), bulk.write_all, []
     request = {
         "revision": cluster.delete_all(),
         "confirm": True,
@@ -168,12 +168,12 @@ def test_interrupted_undelete_can_be_repeated(cluster, monkeypatch, tmp_path):
     }
 
     def lose_third_response(*arguments):
-        calls.append(create_all(*arguments))
+        calls.append(write_all(*arguments))
         if len(calls) == 3:
             raise errors.UnreachableError("the member is gone", sent=True)
         return calls[-1]
 
-    monkeypatch.setattr(bulk, "create_all", lose_third_response)
+    monkeypatch.setattr(bulk, "write_all", lose_third_response)
     with pytest.raises(BackupError, match="256 of 1000"):
         cluster.undelete(**request)
     done = cluster.undelete(**request)

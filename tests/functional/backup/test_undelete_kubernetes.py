@@ -1,7 +1,8 @@
-"""Undeleting a namespace, with a real Kubernetes control plane, etcd and archiver."""
+"""Undeleting a namespace and reverting objects, with a real Kubernetes control plane."""
 
 from __future__ import annotations
 
+import itertools
 import time
 
 import archive_site
@@ -64,6 +65,78 @@ def test_undelete_restores_whole_namespace(site):
         site.online.compact(site.online.revision())
         assert run(site, confirm=True)["revision"] == str(began - 1)
         shop.assert_intact(SETTLE)
+
+
+def test_undelete_by_prefix_restores_whole_namespace(site):
+    where = Site(site.member.client, lambda: site.operations, site.folder / "work")
+    with kubernetes(site) as plane:
+        shop = SampleNamespace(plane, "shop", 2)
+        shop.begin_deletion()
+        shop.await_deletion()
+        undelete.run(where, undelete.UndeleteRequest("/registry/", confirm=True))
+        shop.assert_intact(SETTLE)
+
+
+@pytest.mark.parametrize("encrypted", ["secrets", "configmaps"])
+def test_watchers_see_each_change_of_a_revert(site, encrypted):
+    path = "/api/v1/namespaces/shop/configmaps"
+
+    def write(name, value, method="PUT"):
+        body = {"metadata": {"name": name}, "data": {"value": value}}
+        written = plane.request(method, f"{path}/{name}" if method == "PUT" else path, body)
+        return written["metadata"]["resourceVersion"]
+
+    def read():
+        items = plane.request("GET", path)["items"]
+        return {each["metadata"]["name"]: each["data"].get("value") for each in items}
+
+    def take(events, count):
+        found = [
+            (e["type"], e["object"]["metadata"], e["object"]["data"])
+            for e in itertools.islice(events, count)
+        ]
+        # A watch that is resumed within a revision would miss the other objects of that revision.
+        assert len({metadata["resourceVersion"] for _, metadata, _ in found}) == count
+        return [(kind, metadata["name"], data["value"]) for kind, metadata, data in found]
+
+    def confirm(preview):
+        given = dict(word[2:].split("=") for word in preview["run"].split() if "=" in word)
+        return run(
+            site,
+            revision=int(given["revision"]),
+            until=int(given["until"]),
+            overwrite=True,
+            confirm=True,
+        )
+
+    with kubernetes(site, encrypted) as plane:
+        plane.request("POST", "/api/v1/namespaces", {"metadata": {"name": "shop"}})
+        plane.wait_for("the controllers", lambda: plane.exists(f"{path}/kube-root-ca.crt"))
+        for name in ("a", "b", "c", "gone", "fixed", "replaced"):
+            good = write(name, "good", "POST")
+        for name in ("a", "b", "c", "fixed"):
+            write(name, "bad")
+        for name in ("gone", "replaced"):
+            plane.request("DELETE", f"{path}/{name}")
+        for name in ("replaced", "new"):
+            write(name, "theirs", "POST")
+        preview = run(site, revision=int(good), overwrite=True)
+        assert [key.rpartition("/")[2] for key in preview["keys"]] == [*"abc", "fixed", "gone"]
+
+        with plane.watch(path, write("fixed", "theirs")) as events:
+            done = confirm(preview)
+            reverted = [("MODIFIED", name, "good") for name in "abc"]
+            assert take(events, 4) == [*reverted, ("ADDED", "gone", "good")]
+            assert done["skipped-counts"] == {"written-later": 1, "created": 2}
+            assert read() == {
+                **dict.fromkeys([*"abc", "gone"], "good"),
+                **dict.fromkeys(["fixed", "replaced", "new"], "theirs"),
+                "kube-root-ca.crt": None,
+            }
+            write("a", "edited")  # The API server can go on from a reverted object.
+            assert take(events, 1) == [("MODIFIED", "a", "edited")]
+            confirm({"run": done["undo"]})
+            assert take(events, 2) == [("MODIFIED", name, "bad") for name in "bc"]
 
 
 def test_undelete_reports_reused_addresses_and_garbage_collected_objects(site):

@@ -40,7 +40,9 @@ def await_commit(cluster) -> None:
 
 def run(cluster, **parameters):
     request = usage.UsageRequest(**{"sample": "0", **parameters})
-    return usage.run(cluster.client, cluster.nodes[0].data_dir, request)
+    return usage.run(
+        cluster.client, cluster.nodes[0].data_dir, usage.Sources(pytest.fail), request
+    )
 
 
 def by_prefix(result) -> dict[str, dict]:
@@ -187,3 +189,5 @@ def test_recorded_sizes_give_a_trend(cluster, member, tmp_path):
     size_recorder.record_size(config, path)
     found = trend.estimate(status.cluster_id, time.time(), path)
     assert found and found.rate > 0 and found.seconds == pytest.approx(7200, abs=60)
+    ((revision, _),) = trend.read_revisions(status.cluster_id, time.time(), path)
+    assert revision == cluster.client().revision()

@@ -44,7 +44,7 @@ def test_backup_guide_ends_with_a_harmless_drill(cluster: Cluster, shell: Shell)
 def test_undelete_preview_finds_deleted_key(cluster: Cluster, shell: Shell):
     cluster.put("/app/deleted", "lost")
     cluster.etcdctl(cluster.leader(), "del /app/deleted")
-    output = shell.run(find_preview("undelete"))
+    output = shell.run(find_preview("undelete prefix=/app/"))
     assert "/app/deleted" in output
     assert "confirm=true" in output
     assert cluster.get("/app/deleted") == ""

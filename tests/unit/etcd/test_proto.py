@@ -106,12 +106,13 @@ def test_range_responses_are_decoded(first, second, revision):
 
 
 @briefly
-@given(KEY_VALUES, st.booleans())
-def test_transaction_is_encoded(kv, succeeded):
-    transport = Transport(proto.TxnResponse(succeeded=succeeded))
-    assert bulk.create_all(transport, [bulk.NewKey(kv.key, kv.value, kv.lease)]) is succeeded
+@given(KEY_VALUES, st.booleans(), st.just(0) | POSITIVE)
+def test_transaction_is_encoded(kv, succeeded, replaces):
+    transport = Transport(proto.TxnResponse(header={"revision": 7}, succeeded=succeeded))
+    revision = bulk.write_all(transport, [bulk.NewKey(kv.key, kv.value, kv.lease, replaces)])
+    assert revision == (7 if succeeded else 0)
     assert proto.parse(proto.TxnRequest, *transport.requests) == proto.TxnRequest(
-        compare=[{"key": kv.key, "target": "CREATE", "result": "EQUAL", "create_revision": 0}],
+        compare=[{"key": kv.key, "target": "MOD", "result": "EQUAL", "mod_revision": replaces}],
         success=[{"request_put": {"key": kv.key, "value": kv.value, "lease": kv.lease}}],
     )
 

@@ -1,4 +1,4 @@
-"""Copies deleted keys from an earlier revision into the running cluster.
+"""Copies deleted or overwritten keys from an earlier revision into the running cluster.
 
 `procedure` runs these steps:
 
@@ -11,8 +11,8 @@
 3. `planner` compares that revision with the present, and records in a `plan` which keys to restore
    and which to skip. `ordering` decides in which order they are written. `side_effects` finds
    what the operator must repair afterwards.
-4. `writer` creates the keys in order. It never overwrites a key, so an interrupted run can be
-   repeated.
+4. `writer` writes the keys in order. It never replaces a value that the plan did not see, so
+   clients can write meanwhile, and an interrupted run can be repeated.
 
 `kubernetes` knows how the API server names its keys and encodes its objects.
 """

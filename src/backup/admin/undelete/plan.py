@@ -22,7 +22,7 @@ CREATE TABLE keys (
     id INTEGER PRIMARY KEY, key BLOB, skipped TEXT, wave INTEGER, revision INTEGER, depth INTEGER
 );
 CREATE INDEX write_order ON keys (wave, revision, depth, id);
-CREATE TABLE contents (id INTEGER PRIMARY KEY, lease INTEGER, value BLOB);
+CREATE TABLE contents (id INTEGER PRIMARY KEY, lease INTEGER, replaces INTEGER, value BLOB);
 """
 
 
@@ -30,6 +30,8 @@ class SkipReason(enum.Enum):
     """Why a key is skipped. The values are part of the output."""
 
     EXISTS = "exists"
+    WRITTEN_LATER = "written-later"
+    CREATED = "created"
     LEASE_EXPIRED = "lease-expired"
     LOCK = "lock"
     EXCLUDED = "excluded"
@@ -50,7 +52,8 @@ class UndeletePlan:
             "INSERT INTO keys VALUES (NULL, ?, NULL, ?, ?, ?)", (entry.key, *position)
         ).lastrowid
         self._database.execute(
-            "INSERT INTO contents VALUES (?, ?, ?)", (number, entry.lease, entry.value)
+            "INSERT INTO contents VALUES (?, ?, ?, ?)",
+            (number, entry.lease, entry.replaces, entry.value),
         )
         return number or 0
 
@@ -79,10 +82,18 @@ class UndeletePlan:
         query = "SELECT count(*) FROM keys WHERE skipped IS ?"
         return self._database.execute(query, (reason and reason.value,)).fetchone()[0]
 
-    def iter_keys(self, reason: SkipReason | None = None) -> Iterator[bytes]:
-        """Yield the keys skipped for `reason`, or the keys to restore if it is None, in order."""
+    def iter_skipped(self, reason: SkipReason) -> Iterator[bytes]:
+        """Yield the keys that are skipped for a reason, in order."""
         query = "SELECT key FROM keys WHERE skipped IS ? ORDER BY id"
-        return (key for (key,) in self._database.execute(query, (reason and reason.value,)))
+        return (key for (key,) in self._database.execute(query, (reason.value,)))
+
+    def iter_changes(self) -> Iterator[tuple[bytes, bool]]:
+        """Yield the keys to restore, in order, each with whether it replaces a value."""
+        rows = self._database.execute(
+            "SELECT key, replaces FROM keys JOIN contents USING (id) "
+            "WHERE skipped IS NULL ORDER BY id"
+        )
+        return ((key, bool(replaces)) for key, replaces in rows)
 
     def iter_writes(self) -> Iterator[tuple[int, int, NewKey]]:
         """Yield (row number, wave, entry) for each key to restore, in the order of writing.
@@ -90,7 +101,7 @@ class UndeletePlan:
         A wave is a group of keys that are written without a pause in between.
         """
         rows = self._database.execute(
-            "SELECT id, wave, key, value, lease FROM keys INDEXED BY write_order "
+            "SELECT id, wave, key, value, lease, replaces FROM keys INDEXED BY write_order "
             "CROSS JOIN contents USING (id) WHERE skipped IS NULL "
             "ORDER BY wave, revision, depth, id"
         )

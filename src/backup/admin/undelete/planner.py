@@ -97,12 +97,20 @@ class Planner:
     """Decides which keys an undelete restores or skips, and records them in an `UndeletePlan`."""
 
     def __init__(
-        self, plan: UndeletePlan, selection: Selection, source: Client, cluster: Client
+        self,
+        plan: UndeletePlan,
+        selection: Selection,
+        source: Client,
+        cluster: Client,
+        *,
+        overwrite: bool,
     ) -> None:
         """Prepare to fill an empty plan.
 
-        `source` is a server that has the earlier revision. It may be the running `cluster`.
+        `source` is a server that has the earlier revision. It may be the running `cluster`. With
+        `overwrite`, keys that have another value now are restored too.
         """
+        self._overwrite = overwrite
         self._plan = plan
         self._selection = selection
         self._source = source
@@ -116,22 +124,27 @@ class Planner:
     def run(self, revision: int, until: State | None = None) -> PlanFindings:
         """Add to the plan every selected key that was deleted or changed after `revision`.
 
-        Deleted keys are candidates for restoring. Changed keys still exist, so they are recorded
-        as skipped. Keys that were deleted only after `until` are left out.
+        Changes after `until` are not undone. Without it, no value is replaced.
 
         Raises:
             errors.CompactedError: the source compacted the revision meanwhile.
             errors.EtcdError: a server did not respond.
         """
         with progress.phase("Comparing keys", unit="keys") as phase:
-            for prefix in self._selection.prefixes(self._source, revision):
+            prefixes = set(self._selection.prefixes(self._source, revision))
+            if self._overwrite:  # Keys that were created since may be of a new resource.
+                prefixes.update(self._selection.prefixes(self._cluster, 0))
+            for prefix in sorted(prefixes):
                 now = bulk.iter_prefix(self._cluster.transport, prefix, consistent=False)
                 later = _Cursor(until, prefix) if until else None
                 for each in diff.differences(self._read_earlier(prefix, revision, phase), now):
                     if each.then and each.now:
-                        self._plan.add_skipped(each.key, SkipReason.EXISTS)
+                        self._add_changed(each.then, each.now, until.revision if until else 0)
                     elif each.then and not (later and later.has(each.key)):
                         self._add_deleted(each.then)
+                    elif self._overwrite and self._selection.restores(each.key):
+                        reason = SkipReason.CREATED if each.now else SkipReason.WRITTEN_LATER
+                        self._plan.add_skipped(each.key, reason)
         objects = list(self._objects.values())
         for number, position in zip(
             self._objects, ordering.assign_positions(objects), strict=True
@@ -142,7 +155,7 @@ class Planner:
         self._findings.conflicts = side_effects.find_conflicts(
             self._cluster, self._selection.root, self._addresses
         )
-        if self._selection.namespace:
+        if any(each.defines for each in objects) and self._selection.namespace:
             self._findings.collected = side_effects.find_collected(
                 self._source, revision, self._cluster, self._selection
             )
@@ -156,6 +169,21 @@ class Planner:
                 self._findings.existed += 1
                 phase.update(self._findings.existed)
                 yield entry
+
+    def _add_changed(self, then: KeyValue, now: KeyValue, until: int) -> None:
+        metadata = kubernetes.read_metadata(then.value) if self._overwrite else None
+        if not self._overwrite:
+            reason = SkipReason.EXISTS
+        elif is_lock(now.key, now.lease):
+            reason = SkipReason.LOCK
+        elif now.mod_revision > until:
+            reason = self._reason_to_skip(then) or SkipReason.WRITTEN_LATER
+        else:
+            reason = self._reason_to_skip(then) or _reason_to_keep_object(then, metadata, now)
+        if reason:
+            self._plan.add_skipped(now.key, reason)
+        else:
+            self._add(then, metadata, now.mod_revision)
 
     def _add_deleted(self, entry: KeyValue) -> None:
         if reason := self._reason_to_skip(entry):
@@ -171,13 +199,21 @@ class Planner:
                 return
             entry = rewound.entry
             metadata = kubernetes.read_metadata(rewound.entry.value)
+        self._add(entry, metadata)
+
+    def _add(
+        self, entry: KeyValue, metadata: kubernetes.Metadata | None, replaces: int = 0
+    ) -> None:
         number = self._plan.add(
-            bulk.NewKey(entry.key, entry.value, entry.lease),
+            bulk.NewKey(entry.key, entry.value, entry.lease, replaces),
             WritePosition(0, entry.create_revision),
         )
         self._findings.size += len(entry.key) + len(entry.value)
         if metadata or kubernetes.is_encrypted(entry.value):
-            self._objects[number] = found = self._describe(entry, metadata)
+            found = self._describe(entry, metadata)
+            if replaces:  # The namespace exists, so its contents need not be written first.
+                found = found._replace(defines=b"")
+            self._objects[number] = found
             self._findings.encrypted_namespace |= bool(found.defines) and not metadata
             if entry.key.startswith(self._selection.root + kubernetes.SERVICES):
                 addresses = kubernetes.service_addresses(entry.value)
@@ -210,3 +246,24 @@ class Planner:
         key = kubernetes.namespace_key(self._selection.root, namespace)
         entry = bulk.get(self._cluster.transport, key)
         return entry is None or bool(kubernetes.deleted_at(entry.value))
+
+
+def _reason_to_keep_object(
+    then: KeyValue, earlier: kubernetes.Metadata | None, now: KeyValue
+) -> SkipReason | None:
+    """Return why a Kubernetes object must keep its value, or None if it may be replaced.
+
+    An object that was created again has a new UID. If it got the old UID back, the garbage
+    collector would delete its dependents. Nor does Kubernetes expect a deletion to be called off.
+    """
+    current = kubernetes.read_metadata(now.value)
+    if current and current.deleted_at:
+        return SkipReason.TERMINATING
+    if earlier and current:
+        return SkipReason.CREATED if earlier.uid != current.uid else None
+    is_encrypted = kubernetes.is_encrypted(then.value) or kubernetes.is_encrypted(now.value)
+    return (
+        SkipReason.CREATED
+        if is_encrypted and then.create_revision != now.create_revision
+        else None
+    )

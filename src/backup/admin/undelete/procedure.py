@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
     from etcd.client.api import Client
 
-_MAX_NAMED = 20  # the most restored keys that an `UndeleteOutcome` lists by name
+_MAX_NAMED = 20  # the most restored keys that an `UndeleteOutcome` lists, without overwrite
 _MAX_NAMED_SKIPPED = 1000  # the most skipped keys that it lists by name, per reason
 _ROW_OVERHEAD = 50  # minimum bytes per key in etcd's database, in addition to name and value
 
@@ -62,25 +62,28 @@ class UndeleteOutcome(msgspec.Struct, frozen=True):
         revision: the revision that the keys come from.
         until: the last revision whose changes are undone, or 0 for no limit.
         restored: the number of keys that are restored.
-        first_keys: the names of the first few restored keys.
+        first_keys: the first few restored keys, or all with overwrite. Each comes with whether it
+            replaces a value.
         skipped: the number of skipped keys, for each reason that occurred.
         first_skipped: maps each reason to the names of the first keys skipped for that reason.
         findings: facts that may need the operator's attention.
         space_problem: why the keys do not fit in the database, or "".
         backup: the backup that the keys come from, or "" for the cluster's own history.
         found: the result of the search for the most recent deletion, if one was needed.
+        replaced: the revisions from the first to the last write that replaced a value.
     """
 
     revision: int
     until: int
     restored: int
-    first_keys: list[bytes]
+    first_keys: list[tuple[bytes, bool]]
     skipped: dict[SkipReason, int]
     first_skipped: dict[SkipReason, list[bytes]]
     findings: PlanFindings
     space_problem: str = ""
     backup: str = ""
     found: FoundDeletion | None = None
+    replaced: range = range(0)
 
 
 def undelete(
@@ -90,21 +93,25 @@ def undelete(
     time_text: str = "",
     *,
     until: int = 0,
+    overwrite: bool = False,
     confirm: bool = False,
     save_to: str = "",
 ) -> UndeleteOutcome:
     """Restore the selected keys that were deleted since a point in time.
 
     The point is `revision`, or `time_text` as the operator typed it. The default is the last
-    revision before the most recent deletion began. Deletes after the revision `until` are ignored,
-    unless it is 0. Without `confirm`, only report what would be written. `save_to` names a new
-    file that lists every restored and skipped key, or is "".
+    revision before the most recent deletion began. With `overwrite`, also restore the keys that
+    have another value now. Changes after the revision `until` are not undone, unless it is 0.
+    Without `confirm`, only report what would be written. `save_to` names a new file that lists
+    every restored and skipped key, or is "".
 
     Raises:
         BackupError: the request cannot be carried out, or the cluster failed part-way through.
         RemoteError: a backup or the archive cannot be read.
         errors.EtcdError: the cluster or the temporary etcd cannot be read.
     """
+    if overwrite:
+        _check_overwrite(has_point=bool(revision or time_text), is_blind=confirm and not until)
     # Check now that the file can be created, but remove it again. If this run is interrupted, a
     # leftover file would make the next run fail.
     if save_to:
@@ -120,12 +127,6 @@ def undelete(
         bulk.get(client.transport, b"\0")
         _check_not_terminating(client, selection)
         past = ClusterHistory(client, site.open_backups)
-        newest = client.revision()
-        if until > newest:
-            raise BackupError(
-                f"until is {until}, but the cluster is only at revision {newest}. "
-                "Nothing was changed"
-            )
 
         def search(before: int) -> Search:
             return Search(client, past, selection, before, site.trend_file)
@@ -133,18 +134,20 @@ def undelete(
         found = None
         if revision or time_text or selection.namespace:
             point = past.resolve(revision, time_text, selection)
-            if 0 < until < point.revision and point.replaced_at is None:
-                raise BackupError(
-                    f"until is {until}, which is before the revision to go back to, "
-                    f"{point.revision}. Nothing was changed"
-                )
+            newest = client.revision()
+            _check_until(until, 0 if point.replaced_at else point.revision, newest)
+            until = until or (newest if overwrite else 0)
         else:
+            newest = client.revision()
+            _check_until(until, 0, newest)
             found = search(until or newest).find()
             if confirm:
                 _check_certain(found)
             point = UndeletePoint(found.revision)
             until = found.latest.deletes.last if found.latest else until
-        findings, backup = _fill_plan(plan, client, past, point, until, selection)
+        findings, backup = _fill_plan(
+            plan, client, past, point, until, selection, overwrite=overwrite
+        )
         if found and (first := findings.first_deletion(selection.root)) and first.began:
             # Kubernetes deletes with long pauses, but its objects show when the deletion began.
             point = UndeletePoint(first.began - 1)
@@ -156,8 +159,7 @@ def undelete(
         problem = _space_problem(client, site.quota, findings.size + plan.count() * _ROW_OVERHEAD)
         if confirm and problem:
             raise BackupError(f"{problem}. Nothing was changed")
-        if confirm:
-            _write(client, plan)
+        replaced = _write(client, plan) if confirm else range(0)
         if save_to:
             _save(plan, save_to)
         skipped = {reason: count for reason in SkipReason if (count := plan.count(reason))}
@@ -165,13 +167,40 @@ def undelete(
             point.revision,
             until,
             plan.count(),
-            list(itertools.islice(plan.iter_keys(), _MAX_NAMED)),
+            list(itertools.islice(plan.iter_changes(), None if overwrite else _MAX_NAMED)),
             skipped,
-            {r: list(itertools.islice(plan.iter_keys(r), _MAX_NAMED_SKIPPED)) for r in skipped},
+            {r: list(itertools.islice(plan.iter_skipped(r), _MAX_NAMED_SKIPPED)) for r in skipped},
             findings,
             problem,
             backup,
             found,
+            replaced,
+        )
+
+
+def _check_overwrite(*, has_point: bool, is_blind: bool) -> None:
+    """Raise `BackupError` unless the revert has a point in time, and confirms a preview."""
+    if not has_point:
+        raise BackupError(
+            "overwrite needs a time or a revision at which the values were right. Nothing was "
+            "changed"
+        )
+    if is_blind:
+        raise BackupError(
+            "overwrite replaces only values that a preview has listed. Nothing was changed. Run "
+            "the same command without confirm, and then the command that it prints"
+        )
+
+
+def _check_until(until: int, revision: int, newest: int) -> None:
+    if until > newest:
+        raise BackupError(
+            f"until is {until}, but the cluster is only at revision {newest}. Nothing was changed"
+        )
+    if 0 < until < revision:
+        raise BackupError(
+            f"until is {until}, which is before the point in time, revision {revision}. Nothing "
+            "was changed"
         )
 
 
@@ -210,6 +239,8 @@ def _fill_plan(
     point: UndeletePoint,
     until: int,
     selection: Selection,
+    *,
+    overwrite: bool = False,
 ) -> tuple[PlanFindings, str]:
     """Read the earlier keys from the cluster if possible, and otherwise from a backup.
 
@@ -221,7 +252,10 @@ def _fill_plan(
         with contextlib.ExitStack() as stack:
             source, backup = client, ""
             if until and not past.is_in_cluster(UndeletePoint(until)):
-                source, backup = stack.enter_context(past.rebuild(UndeletePoint(until)))
+                try:
+                    source, backup = stack.enter_context(past.rebuild(UndeletePoint(until)))
+                except BackupError as error:
+                    raise BackupError(f"{error}. Preview again without until") from error
             end = State(source, until) if until else None
             # A server that was built for `until` usually has the history before it too.
             has_point = past.is_in_cluster(point) or (
@@ -231,7 +265,8 @@ def _fill_plan(
             )
             if not has_point:
                 source, backup = stack.enter_context(past.rebuild(point))
-            return Planner(plan, selection, source, client).run(point.revision, end), backup
+            planner = Planner(plan, selection, source, client, overwrite=overwrite)
+            return planner.run(point.revision, end), backup
 
     # Kubernetes compacts every five minutes, and so may discard first the point and then `until`.
     for _ in range(2):
@@ -254,22 +289,28 @@ def _space_problem(client: Client, quota: int, needed: int) -> str:
     )
 
 
-def _write(client: Client, plan: UndeletePlan) -> None:
+def _write(client: Client, plan: UndeletePlan) -> range:
+    """Write the keys, and return `UndeleteOutcome.replaced`."""
     writer = PlanWriter(client, plan)
     total = plan.count()
     try:
         writer.run()
     except errors.EtcdError as error:
+        undo = ""
+        if writer.replaced:
+            undo = f". The replaced values are those of revision {writer.replaced.start - 1}"
         raise BackupError(
             f"Stopped after {writer.written} of {total} keys: {error}. The restored keys stay. "
-            "Run the same command again to restore the rest"
+            f"Run the same command again to restore the rest{undo}"
         ) from error
+    return writer.replaced
 
 
 def _save(plan: UndeletePlan, path: str) -> None:
     """Write a new file with one JSON line per key: its name, and any reason for skipping it."""
+    restored = ((key, None) for key, _ in plan.iter_changes())
+    skipped = ((key, reason.value) for reason in SkipReason for key in plan.iter_skipped(reason))
     with diff.create_private(path) as file:
-        for reason in (None, *SkipReason):
-            for key in plan.iter_keys(reason):
-                name = key.decode(errors="backslashreplace")
-                file.write(json.dumps({"key": name, "skipped": reason and reason.value}) + "\n")
+        for key, reason in itertools.chain(restored, skipped):
+            name = key.decode(errors="backslashreplace")
+            file.write(json.dumps({"key": name, "skipped": reason}) + "\n")

@@ -1,4 +1,4 @@
-"""Writes the keys of a plan to the cluster, in transactions that never overwrite a key."""
+"""Writes the keys of a plan to the cluster, unless a client has written them meanwhile."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 _MAX_KEYS = 128  # the most keys in one transaction; etcd's default for max-txn-ops
 _MAX_BYTES = 1 << 20  # the most bytes in one transaction; below etcd's default max-request-bytes
-_OVERHEAD = 40  # bytes that a key needs in a request, apart from its name and value
+_OVERHEAD = 50  # bytes that a key needs in a request, apart from its name and value
 _TOO_LARGE = ("request is too large", "larger than max")  # etcd's text, and gRPC's
 
 _Batch = dict[int, NewKey]  # maps a key's row number in the plan to the key and its value
@@ -26,11 +26,14 @@ _Batch = dict[int, NewKey]  # maps a key's row number in the plan to the key and
 class PlanWriter:
     """Writes one plan. If etcd rejects a batch as too large, later batches are smaller.
 
-    `written` counts the keys written so far.
+    Attributes:
+        written: the number of keys written so far.
+        replaced: the revisions from the first to the last write that replaced a value.
     """
 
     def __init__(self, client: Client, plan: UndeletePlan) -> None:
         self.written = 0
+        self.replaced = range(0)
         self._transport = client.transport
         self._plan = plan
         self._max_keys = _MAX_KEYS
@@ -70,30 +73,39 @@ class PlanWriter:
     def _write(self, batch: _Batch) -> None:
         while batch:
             try:
-                created = bulk.create_all(self._transport, list(batch.values()))
+                revision = bulk.write_all(self._transport, list(batch.values()))
             except errors.RefusedError as error:
                 batch = self._handle_rejection(batch, error)
                 continue
-            if created:
-                self.written += len(batch)
+            if revision:
+                self._record(list(batch.values()), revision)
                 return
-            batch = self._without_existing(batch)
+            batch = self._without_changed(batch)
 
-    def _without_existing(self, batch: _Batch) -> _Batch:
-        """Return the keys of a batch that do not exist in the cluster.
+    def _record(self, entries: list[NewKey], revision: int) -> None:
+        self.written += len(entries)
+        if any(entry.replaces for entry in entries):
+            known = self.replaced or range(revision, revision + 1)
+            self.replaced = range(min(known.start, revision), max(known.stop, revision + 1))
 
-        A key that exists with the planned value counts as written. A key that exists with another
-        value is marked as skipped in the plan.
+    def _without_changed(self, batch: _Batch) -> _Batch:
+        """Return the keys of a batch that have not changed since the plan was made.
+
+        A key that has the planned value counts as written. A key with any other change is marked
+        as skipped in the plan.
         """
         left: _Batch = {}
         for number, entry in batch.items():
             current = bulk.get(self._transport, entry.key)
-            if current is None:
+            if (current.mod_revision if current else 0) == entry.replaces:
                 left[number] = entry
-            elif current.value == entry.value:
-                self.written += 1  # an earlier attempt wrote it, but the response was lost
+            elif current and current.value == entry.value:
+                # An earlier attempt wrote it, but the response was lost.
+                self._record([entry], current.mod_revision)
             else:
-                self._plan.skip(number, SkipReason.EXISTS)
+                self._plan.skip(
+                    number, SkipReason.WRITTEN_LATER if entry.replaces else SkipReason.EXISTS
+                )
         return left
 
     def _handle_rejection(self, batch: _Batch, error: errors.RefusedError) -> _Batch:

@@ -82,4 +82,4 @@ def test_sample_accepts_usual_spellings(text, seconds):
 )
 def test_usage_rejects_bad_parameters_first(given, tmp_path):
     with pytest.raises(usage.RequestError):
-        usage.run(pytest.fail, tmp_path, usage.UsageRequest(**given))
+        usage.run(pytest.fail, tmp_path, usage.Sources(pytest.fail), usage.UsageRequest(**given))
