@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Any, cast
 import records
 from machine import untrusted
 from machine.untrusted import InputError
-from relations import liveness
+from relations import fields, liveness
 from tls import certificate, csr, reissue
 
 if TYPE_CHECKING:
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 ENDPOINT = "certificates"
 _MAX_CN_LENGTH = 64
 _MAX_ENTRIES = 1000  # certificates or errors that a CA lists for all units of this application
-_MAX_ENTRIES_BYTES = 4 << 20
+_MAX_ENTRIES_BYTES = fields.get_limit("certificates")
 _MAX_REASON_LENGTH = 200  # characters of a CA's reason for denying a request
 _NOT_AVAILABLE = 201
 """The interface's code for a temporary error: the provider cannot reach its CA server."""
@@ -116,7 +116,9 @@ class Certificates:
     def _remote_value(self, key: str) -> str:
         """Return a value of the provider's application databag, or ""."""
         relation = self._relation
-        return relation.data[relation.app].get(key, "") if relation and relation.app else ""
+        if not (relation and relation.app):
+            return ""
+        return fields.read_or_ignore(relation.data[relation.app], key)
 
     def request(
         self, common_name: str, sans: Iterable[str], request: csr.SigningRequest | None = None
@@ -203,10 +205,10 @@ class Certificates:
         relation = self._relation
         found: list[Any] = []
         for bag in (relation.data[unit] for unit in relation.units) if relation else ():
-            found.append(bag.get("client.cert"))
+            found.append(fields.read_or_ignore(bag, "client.cert"))
             for key in (key for key in bag if key.endswith(".processed_client_requests")):
                 with contextlib.suppress(InputError, TypeError, KeyError):
-                    pairs = untrusted.json_object(bag[key], _MAX_ENTRIES_BYTES)
+                    pairs = untrusted.json_object(fields.read_field(bag, key), _MAX_ENTRIES_BYTES)
                     found += [pair["cert"] for pair in pairs.values()]
         return [_pem(each) for each in found if each]
 
@@ -257,11 +259,11 @@ class Certificates:
     def _unit_response(self, bag: Mapping[str, str]) -> Response | None:
         """Return the older protocol's response in a provider unit's databag, or None."""
         name = _key_prefix(self._charm.unit.name)
-        cert = bag.get(f"{name}.server.cert", "")
-        key = bag.get(f"{name}.server.key", "")
-        if not cert or not key or not bag.get("ca"):
+        keys = (f"{name}.server.cert", f"{name}.server.key", "ca")
+        if not all(map(bag.get, keys)):
             return None
         try:
+            (cert, key) = _read_pems(bag, *keys[:2])
             ca = _ca_bundle(bag)
         except certificate.CertificateError as error:
             return self.rejection(error)
@@ -370,4 +372,12 @@ def _ca_bundle(bag: Mapping[str, str]) -> bytes:
     Raises:
         certificate.CertificateError: a certificate in the bundle cannot be used.
     """
-    return certificate.checked_ca_bundle(_pem(bag.get("ca")), _pem(bag.get("chain")))
+    return certificate.checked_ca_bundle(*_read_pems(bag, "ca", "chain"))
+
+
+def _read_pems(bag: Mapping[str, str], *keys: str) -> list[bytes]:
+    """Return fields of a databag. Raise `certificate.CertificateError` if one is too long."""
+    try:
+        return [_pem(fields.read_field(bag, key)) for key in keys]
+    except InputError as error:
+        raise certificate.CertificateError(str(error)) from error

@@ -18,7 +18,8 @@ from commands import etcd_admin
 from commands.framework import parameters, registry
 from hook.context.settings import Settings, SettingsError
 from machine.untrusted import InputError
-from relations import etcd_client_schema, haproxy, s3
+from relations import certificates, etcd_client_schema, haproxy, s3
+from tls.certificate import CertificateError
 
 OPTIONS = yaml.safe_load((pathlib.Path(__file__).parents[2] / "config.yaml").read_text())
 TEXT_OPTIONS = [name for name, each in OPTIONS["options"].items() if each["type"] == "string"]
@@ -117,6 +118,12 @@ def test_long_s3_field_is_refused(key):
     found = s3.read(BUCKET | {key: "q" * 20_000}, "s3")
     assert found.state is RemoteState.INVALID
     assert f"{key} is too long" in found.message and "qq" not in found.message
+
+
+@pytest.mark.parametrize("key", ["ca", "chain"])
+def test_long_ca_field_is_refused_instead_of_cut_short(key):
+    with pytest.raises(CertificateError, match=f"{key} is too long"):
+        certificates._ca_bundle({key: "q" * 300_000})
 
 
 def test_long_list_of_load_balancers_is_ignored():
