@@ -82,7 +82,7 @@ ROWS = (
     (
         "Databags",
         "Grow with each certificate",
-        f"Bounded to the {issued._MAX_ENTRIES} client certificates that expire last, "
+        f"Bounded: the charm issues no more than {issued.MAX_VALID} valid client certificates, "
         f"{scrapers.MAX_CERTIFICATES} for metrics, and {revocation._MAX_PER_UNIT} for each unit.",
     ),
     (

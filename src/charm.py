@@ -24,7 +24,7 @@ from etcd.server import service
 from hook import advisories, failures, unit_status
 from hook.backups.manager import Backups
 from hook.certificates import operator_clients
-from hook.context import config_rollout, deployment
+from hook.context import config_rollout
 from hook.context.hook_state import HookState
 from hook.context.local_state import LocalState
 from hook.context.unit import Node
@@ -276,14 +276,11 @@ class EtcdCharm(ops.CharmBase):
         if not attached:
             local.await_disk(service.DATA_ROOT)
         root, storage = data_root.locate_data(service.DATA_ROOT, mounted)
-        config = deployment.effective_config(
-            self.config, self.peers, self.certificates.relation_id
-        )
-        settings = config_rollout.read_settings(config, self.peers, self.app.name)
+        settings = config_rollout.read_settings(self.config, self.peers, self.app.name)
         return Node(
             unit=self.unit.name,
             peers=self.peers,
-            options=config,
+            options=self.config,
             certificates=store.Store(),
             charm_dir=self.charm_dir,
             state=HookState(self.peers.me(), settings, DataRoot(root)),

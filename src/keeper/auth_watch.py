@@ -63,7 +63,6 @@ class AuthWatch:
             keeper_files.AUTH_CHANGED.write("")
             self._trigger_hook()
         # Poll less often while authentication is enabled, because etcd 3.4 then logs a warning for
-        # each poll. No data is exposed if the charm is late to notice that authentication was
-        # disabled.
+        # each poll. Only an administrator can disable it.
         self._recorded = recorded
         self._paused_until = time.monotonic() + _SLOW if enabled or recorded else -math.inf

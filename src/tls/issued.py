@@ -12,25 +12,29 @@ from machine import untrusted
 from machine.untrusted import InputError
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Container, Iterable
 
 REMEMBERED = 30 * 86400
 """Seconds for which a certificate stays in the lists after it has expired."""
+ADMIN = "admin"
+"""How results name the access of a user with etcd's role `root`."""
 _KEY_TYPES = ("ec", "rsa")
 _SERIAL = re.compile(r"[0-9a-f]{1,40}")
 _UNIT = re.compile(r"[a-z][a-z0-9-]{0,62}/[0-9]{1,9}")
 _SIGNER = re.compile(r"[0-9a-f]{0,64}")
 _MAX_NAME_LENGTH = 64  # characters of a common name
-_MAX_PER_UNIT = 100  # entries that one unit publishes
-_MAX_ENTRIES = 500  # entries that the application keeps
+MAX_VALID = 500
+"""No certificate is issued while this many are valid, because each must stay revocable."""
+MAX_PER_UNIT = 100
+"""The length beyond which a unit's own list keeps only valid certificates."""
 # In characters. An entry can be long, because JSON needs six characters for a non-ASCII letter.
-_MAX_TEXT_LENGTH = 4096 * _MAX_ENTRIES
+_MAX_TEXT_LENGTH = 4096 * MAX_VALID
 
 
 class Access(NamedTuple):
     """What a certificate's etcd user may do while authentication is on.
 
-    The default is full access.
+    The default is etcd's role `root`: all keys, and the administration of users and members.
 
     Attributes:
         prefix: the key prefix that the user is limited to, or "" for all keys.
@@ -42,10 +46,15 @@ class Access(NamedTuple):
     read_only: bool = False
     gateway: bool = False
 
+    @property
+    def limited(self) -> bool:
+        """Whether the user is limited to a key prefix or to reading."""
+        return bool(self.prefix) or self.read_only
+
     def describe(self) -> str:
-        """Return the access as text for an operator, such as `read-only /app/` or `full`."""
-        if not (self.prefix or self.read_only):
-            return "full"
+        """Return the access as text for an operator, such as `read-only /app/` or `admin`."""
+        if not self.limited:
+            return ADMIN
         return f"{'read-only' if self.read_only else 'read-write'} {self.prefix}".rstrip()
 
 
@@ -131,14 +140,15 @@ def to_text(certificates: Iterable[IssuedCertificate]) -> str:
     return json.dumps(entries, sort_keys=True) if entries else ""
 
 
-def with_entry(
-    known: Iterable[IssuedCertificate], new: IssuedCertificate
-) -> tuple[IssuedCertificate, ...]:
-    """Return a unit's list of issued certificates with `new` added and old entries removed.
+def shorten(
+    known: Iterable[IssuedCertificate], valid: Container[IssuedCertificate], most: int
+) -> list[IssuedCertificate]:
+    """Return `known` without its oldest invalid certificates, so that at most `most` are left.
 
-    A full list loses its oldest entry, which the leader has copied to the application's list.
+    A valid certificate is kept even beyond `most`, because it could not be revoked otherwise.
     """
-    return (new, *latest(known, now=new.issued_at - REMEMBERED))[:_MAX_PER_UNIT]
+    ordered = sorted(known, key=lambda each: (each not in valid, -each.issued_at, each.serial))
+    return [each for place, each in enumerate(ordered) if place < most or each in valid]
 
 
 def latest(
@@ -146,12 +156,9 @@ def latest(
 ) -> tuple[IssuedCertificate, ...]:
     """Return the unexpired certificates without duplicates, newest first.
 
-    If there are more than `_MAX_ENTRIES`, keep the certificates that expire last.
-
     An earlier charm revision drops `access` or `key_type` when it copies an entry. So if a
     certificate has two entries, the entry that still has them is kept.
     """
     ordered = sorted(certificates, key=lambda each: (each.access != FULL_ACCESS, each.key_type))
     unique = {each.serial: each for each in ordered if each.expires_at > now}
-    kept = sorted(unique.values(), key=lambda each: (-each.expires_at, each.serial))[:_MAX_ENTRIES]
-    return tuple(sorted(kept, key=lambda each: (-each.issued_at, each.serial)))
+    return tuple(sorted(unique.values(), key=lambda each: (-each.issued_at, each.serial)))

@@ -10,6 +10,7 @@ import msgspec
 from msgspec import structs
 
 from cluster.access.model import CHARM_PREFIX, DB_USER, READ, ROLE_PREFIX, ROOT, Permission
+from values import juju_run
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -71,12 +72,20 @@ def is_reserved(user: str, application: str) -> bool:
     return user == ROOT or re.fullmatch(member, user) is not None
 
 
+def describe_enabling(application: str) -> str:
+    """Return the commands that turn authentication on without locking out a client."""
+    return (
+        f"Run {juju_run.quoted(application, 'check-authentication')} to see which clients need "
+        f"new credentials first, then `juju config {application} authentication=true`"
+    )
+
+
 def operator_account(clients: Sequence[OperatorClient], *, managed: bool) -> Account:
     """Return the account of a user for whom an operator has issued certificates.
 
     If any of the certificates is limited to a prefix or to reading, the user is limited too.
     `managed` means that the charm turned authentication on. If an operator did that by hand, the
-    charm creates no user with full access, because the operator may have left it out on purpose.
+    charm creates no administrator, because the operator may have left it out on purpose.
     """
     permissions = frozenset(
         Permission.for_prefix(client.prefix, read_only=client.read_only)

@@ -25,8 +25,11 @@ MAX_NAME_BYTES = 48_000
 
 etcd sends these names in every TLS handshake, in a list that can hold at most 65,535 bytes.
 """
-DB_PREFIXES = ("/registry/", "/calico/", "/coreos.com/network/")
-"""The prefixes of Kubernetes, Calico and Flannel. The `db` relation does not carry a prefix."""
+RESERVED_PREFIXES = ("/registry/", "/calico/", "/coreos.com/network/")
+"""The prefixes of Kubernetes, Calico and Flannel.
+
+These clients connect through `db` or with a certificate, and so never declare their prefix.
+"""
 _OTHER_NAME = "Give the application a certificate with another common name"
 _OTHER_PREFIX = "Configure the application with another prefix"
 
@@ -133,12 +136,14 @@ class Admission:
         self.certificates[certificate.fingerprint] = (certificate, request.relation)
 
     def _check_authentication(self, request: AccessRequest) -> Rejection | None:
-        if self._view.option is not False or request.key in self.grants:
+        view = self._view
+        enabled = view.option is None and view.etcd is not None and view.etcd.enabled
+        if enabled or view.wants_authentication or request.key in self.grants:
             return None
         return Rejection(
             Refusal.AUTHENTICATION_OFF,
-            "authentication is turned off, so access cannot be limited to a prefix",
-            f"Run `juju config {self._view.application} authentication=true`",
+            "authentication is off, so access cannot be limited to a prefix",
+            accounts.describe_enabling(view.application),
         )
 
     def _check_user(
@@ -175,10 +180,9 @@ class Admission:
         if prefix.startswith(CHARM_PREFIX):
             message = f"the prefix {prefix!r} is reserved for the charm's own keys"
             return Rejection(Refusal.PREFIX, message, _OTHER_PREFIX)
-        db_prefixes = DB_PREFIXES if view.db_related else ()
         taken = {
             "the charm's own keys": [CHARM_PREFIX],
-            "keys that applications on the db relation use": db_prefixes,
+            "the keys of Kubernetes, Calico or Flannel": RESERVED_PREFIXES,
             "the prefix of another application": _other_prefixes(
                 self.grants.values(), request.relation
             ),

@@ -310,6 +310,8 @@ class AccessView(msgspec.Struct, frozen=True):
             the user should have. It is compared with `AccessRecord.passwords`.
         db_related: an application is related on `db`.
         unrecorded_clients: certificates for `DB_USER` may exist that the charm has no record of.
+        other_client_ca: etcd trusts another CA, whose clients the charm does not know.
+        was_enabled: authentication was on at the end of the previous hook.
         related: an application is related on `etcd-client`.
         requests: the requests of the applications that are related on `etcd-client`.
         unreadable: relations whose requests cannot be read. They keep what they were granted.
@@ -327,6 +329,8 @@ class AccessView(msgspec.Struct, frozen=True):
     password_fingerprints: Mapping[str, str] = msgspec.field(default_factory=dict[str, str])
     db_related: bool = False
     unrecorded_clients: bool = False
+    other_client_ca: bool = False
+    was_enabled: bool = False
     related: bool = False
     requests: tuple[AccessRequest, ...] = ()
     unreadable: frozenset[int] = frozenset()
@@ -336,5 +340,21 @@ class AccessView(msgspec.Struct, frozen=True):
 
     @property
     def wants_authentication(self) -> bool:
-        """Whether the charm must turn authentication on, and keep it on."""
-        return self.related if self.option is None else self.option
+        """Whether the charm must turn authentication on, and keep it on.
+
+        A relation alone does not turn it on if that could lock out another client.
+        """
+        if self.option is not None:
+            return self.option
+        return self.related and (bool(self.record.grants) or not self.has_clients_at_risk)
+
+    @property
+    def has_clients_at_risk(self) -> bool:
+        """Whether turning authentication on could lock out a client that is not on `etcd-client`.
+
+        etcd's JSON gateway then rejects every certificate with a common name, and the charm cannot
+        see which clients use the gateway. A client of another CA may have no user at all.
+        """
+        sent = {request.certificate.user for request in self.requests if request.certificate}
+        named = any(not (client.gateway or client.user in sent) for client in self.clients)
+        return named or self.db_related or self.unrecorded_clients or self.other_client_ca

@@ -10,15 +10,11 @@ from msgspec import structs
 from cluster.access import accounts, trust
 from cluster.access.accounts import AuthChange, AuthOperation
 from cluster.access.admission import Admission
-from cluster.access.model import DB_USER
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from cluster.access.model import AccessRecord, AccessView, Rejection
-
-NOTICE = 30.0
-"""Seconds between the warning about clients that may break and turning authentication on."""
 
 
 class AccessPlan(msgspec.Struct, frozen=True):
@@ -28,14 +24,14 @@ class AccessPlan(msgspec.Struct, frozen=True):
         changes: the changes to make in etcd, in this order.
         record: the record to store, and to publish answers from, once all changes are made.
         rejections: the rejected requests, by `AccessRequest.key`.
-        enables_at: when authentication will be turned on, in Unix seconds, if that is still ahead.
+        enables_next: the next hook will turn authentication on.
         recheck_at: the Unix time at which to plan again without a Juju event, or None.
     """
 
     changes: tuple[AuthChange, ...]
     record: AccessRecord
     rejections: Mapping[tuple[int, str], Rejection]
-    enables_at: float | None = None
+    enables_next: bool = False
     recheck_at: float | None = None
 
 
@@ -47,8 +43,10 @@ def plan_access(view: AccessView) -> AccessPlan:
     """
     etcd = view.etcd
     since = _managed_since(view)
-    due = _enable_time(view, since)
-    enable = due is not None and bool(view.record.managed_since) and view.now >= due
+    needed = etcd is not None and not etcd.enabled and view.wants_authentication
+    # One hook records the decision, and the next turns authentication on. If that hook fails, the
+    # record still shows that the charm turned it on. An `auth disable` is reverted at once.
+    enable = needed and (bool(view.record.managed_since) or view.was_enabled)
     enforced = etcd is not None and view.option is not False and (etcd.enabled or enable)
 
     admission = Admission(view)
@@ -76,20 +74,11 @@ def plan_access(view: AccessView) -> AccessPlan:
         elif view.option is False and etcd.enabled:
             changes.append(AuthChange(AuthOperation.DISABLE))
 
-    enables_at = None if enable else due
-    release_at = trust.release_time(pins, view.loaded_version) if pins.queued else None
-    recheck_at = min((at for at in (enables_at, release_at) if at is not None), default=None)
-    return AccessPlan(tuple(changes), record, admission.rejections, enables_at, recheck_at)
-
-
-def affected_users(view: AccessView) -> list[str]:
-    """Return the users whose certificates etcd's JSON gateway rejects if authentication is on.
-
-    These are the users of the issued certificates that have a common name, plus the shared user of
-    the `db` relation if an application is related there.
-    """
-    names = {client.user for client in view.clients if not client.gateway}
-    return sorted(names | {DB_USER} if view.db_related else names)
+    enables_next = needed and not enable
+    recheck_at = trust.release_time(pins, view.loaded_version) if pins.queued else None
+    if enables_next:
+        recheck_at = view.now
+    return AccessPlan(tuple(changes), record, admission.rejections, enables_next, recheck_at)
 
 
 def _managed_since(view: AccessView) -> float:
@@ -99,28 +88,17 @@ def _managed_since(view: AccessView) -> float:
         return 0.0
     if view.etcd is None:
         return since
-    if view.option or (view.related and not view.etcd.enabled):
+    if view.option or (view.wants_authentication and not view.etcd.enabled):
         return since or view.now
     return since if view.etcd.enabled else 0.0
-
-
-def _enable_time(view: AccessView, since: float) -> float | None:
-    """Return when to turn authentication on, or None if there is no need.
-
-    One hook records the decision, and a later hook turns authentication on. If that later hook
-    fails, the record still shows that the charm turned it on, and not an operator.
-    """
-    if view.etcd is None or view.etcd.enabled or not view.wants_authentication:
-        return None
-    return since + NOTICE if affected_users(view) else since
 
 
 def _released(view: AccessView, record: AccessRecord) -> dict[str, float]:
     """Return when relations stopped using each user, as the new `AccessRecord.released`.
 
     An application may send a certificate from `generate-client-certificates` on its relation. Such
-    a certificate normally has full access, but the relation limits it to a prefix. The recorded
-    time keeps the certificate from getting full access when the relation is removed.
+    a certificate normally has the role `root`, but the relation limits it to a prefix. The
+    recorded time keeps the certificate from getting that role when the relation is removed.
     """
     ended = view.record.relation_users.keys() - record.relation_users.keys()
     released = view.record.released | dict.fromkeys(ended, view.now)

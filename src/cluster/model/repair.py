@@ -18,9 +18,9 @@ class Repair(msgspec.Struct, frozen=True, order=True):
 
     Attributes:
         at: when the repair was made, as a Unix time.
-        kind: `data`, `recovery`, `rollback`, `restart`, `member`, `alarm`, `nospace`,
-            `history`, `options` or `release`. This is not an enum, because a later charm revision
-            may add kinds.
+        kind: `data`, `recovery`, `authentication`, `rollback`, `restart`, `member`, `alarm`,
+            `nospace`, `history`, `options` or `release`. This is not an enum, because a later
+            charm revision may add kinds.
         summary: what the charm did, in lower case.
         cause: why, or "" if the summary says so.
     """
@@ -31,9 +31,9 @@ class Repair(msgspec.Struct, frozen=True, order=True):
     cause: str = ""
 
     @property
-    def may_have_lost_data(self) -> bool:
-        """Whether the repair replaced data, or discarded history that was not archived."""
-        return self.kind in ("data", "recovery", "history")
+    def is_notable(self) -> bool:
+        """Whether the status mentions the repair, because data may have been lost or exposed."""
+        return self.kind in ("data", "recovery", "history", "authentication")
 
 
 def replacement_summary(unit: str) -> str:

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
 NOTE_PERIOD = 86400.0
-"""Seconds for which the status mentions a repair that may have lost data."""
+"""Seconds for which the status mentions a notable repair."""
 _REQUESTED_REMOVALS = (
     takeover_record.TakeoverPhase.REMOVING,
     takeover_record.TakeoverPhase.CANCELLING,
@@ -91,9 +91,9 @@ def _describe_commit(old: Generation, new: Generation) -> tuple[str, str, str] |
 
 
 def status_note(view: View) -> str:
-    """Return a note on the newest recent repair that may have lost data, or ""."""
+    """Return a note on the newest recent repair that is notable, or ""."""
     for repair in view.repairs:
-        if repair.may_have_lost_data and abs(view.now - repair.at) < NOTE_PERIOD:
+        if repair.is_notable and abs(view.now - repair.at) < NOTE_PERIOD:
             when = wording.format_time(repair.at)
             health = wording.action_command(view, "health")
             return f"{repair.summary} at {when}. See {health}"

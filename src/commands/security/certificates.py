@@ -10,7 +10,6 @@ from msgspec import structs
 from commands.framework import registry
 from commands.framework.result import CommandResult
 from etcd.admin import formatting
-from hook.context import deployment
 from tls import deadline, inventory, store
 
 if TYPE_CHECKING:
@@ -19,21 +18,12 @@ if TYPE_CHECKING:
 
 @registry.action("certificates")
 def _certificates(host: ActionHost) -> CommandResult:
-    charm = host.charm
     found = list_certificates(host.node.certificates)
-    relation_id = charm.certificates.relation_id
     now = time.time()
     if near := deadline.announced(deadline.FILE.read(), now):
         text = "\n".join(each.describe(now) for each in near)
         found = structs.replace(found, results={"deadlines": text})
-    if not deployment.inherits_client_trust(charm.model.config, charm.peers, relation_id):
-        return found
-    trust = (
-        "etcd trusts every client certificate signed by the CA on the certificates relation, as "
-        "it did before the charm was refreshed. To stop trusting them, run "
-        f"`juju config {charm.app.name} {deployment.TRUST_OPTION}=false`"
-    )
-    return structs.replace(found, results={**found.results, "client-trust": trust})
+    return found
 
 
 def list_certificates(cert_store: store.Store) -> CommandResult:

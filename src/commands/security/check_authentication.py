@@ -4,21 +4,19 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from cluster.access import accounts
-from cluster.access.model import DB_USER, ROOT
+from cluster.access.model import DB_USER
 from commands.framework import registry
 from commands.framework.action_base import ActionHost
 from commands.framework.result import CommandResult
 from etcd.admin import formatting
 from etcd.client import auth
-from hook.access import record
+from hook.access import operator_users, record
 from hook.certificates import operator_clients
+from tls import issued
 from values import juju_run
 
 if TYPE_CHECKING:
-    from cluster.access.model import AccessRecord, AuthStore
     from hook.context.unit import Node
-    from tls.issued import IssuedCertificate
 
 _COLUMNS = ("USER", "SOURCE", "ACCESS", "GRPC", "JSON GATEWAY")
 _KEYS = ("user", "source", "access", "grpc", "json-gateway")
@@ -26,7 +24,6 @@ _KEYS = ("user", "source", "access", "grpc", "json-gateway")
 # common name in its certificate.
 _BY_NAME = ("works", "rejected")
 _BY_PASSWORD = ("password", "password")
-_FOREIGN = "as set in etcd"
 
 
 @registry.action("check-authentication")
@@ -47,14 +44,13 @@ def describe_clients(node: Node, *, db_related: bool) -> CommandResult:
         (
             each.name,
             f"certificate {each.serial}",
-            _certificate_access(node, each, store, stored),
+            operator_users.describe_access(node, operator_users.to_client(each), store, stored),
             *(_BY_PASSWORD if each.access.gateway else _BY_NAME),
         )
-        for each, state in operator_clients.certificate_states(node)
-        if state == "believed"
+        for each in operator_clients.valid_certificates(node)
     ]
     if db_related:
-        access = _FOREIGN if store.is_foreign(DB_USER) else "full"
+        access = operator_users.FOREIGN if store.is_foreign(DB_USER) else issued.ADMIN
         rows.append((DB_USER, "db relation", access, *_BY_NAME))
     affected = sorted({row[0] for row in rows if row[-2:] == _BY_NAME})
     rows += [
@@ -73,28 +69,10 @@ def describe_clients(node: Node, *, db_related: bool) -> CommandResult:
                 node.application, "generate-client-certificates common-name=NAME json-gateway=true"
             )
         )
-    if node.settings.trust_client_authority and node.external_ca:
+    if (node.settings.trust_client_authority and node.external_ca) or node.peers.old_cas()[0]:
         results["warning"] = (
-            "The charm does not know the clients of the CA on the certificates relation. It "
-            f"creates a user only for the common name {DB_USER}. Create the others with etcdctl"
+            "The charm does not know the clients of the other CA that etcd trusts. Create their "
+            "users with etcdctl before you turn authentication on"
         )
     records = [dict(zip(_KEYS, row, strict=True)) for row in rows]
     return CommandResult(formatting.format_table(_COLUMNS, rows), records, results, "clients")
-
-
-def _certificate_access(
-    node: Node, issued: IssuedCertificate, store: AuthStore, stored: AccessRecord
-) -> str:
-    """Return what a certificate may do while authentication is on."""
-    name = issued.name
-    if name == ROOT:
-        return "full"
-    if store.is_foreign(name):
-        return _FOREIGN
-    if name in stored.relation_users:
-        return f"as etcd-client:{stored.relation_users[name]}"
-    released = issued.issued_at <= stored.released.get(name, -1.0)
-    missing = store.enabled and name not in store.users
-    if released or missing or accounts.is_reserved(name, node.application):
-        return "none"
-    return issued.access.describe()

@@ -6,7 +6,6 @@ import json
 import time
 from typing import TYPE_CHECKING, Any
 
-import errors
 from backup.standby import updates
 from backup.standby.mirror import Mirror
 from cluster.model.mode import Stage
@@ -14,9 +13,7 @@ from commands.framework import registry
 from commands.framework.action_base import ActionError, ActionHost
 from hook.access import operator_users
 from hook.backups.manager import EXPORT_KEY
-from hook.certificates import manager as certificate_manager
 from hook.certificates import scraper_clients
-from hook.context import deployment
 from hook.context.unit import Node
 from hook.reconcile import fast_path
 from hook.standby import export, merging
@@ -31,11 +28,7 @@ if TYPE_CHECKING:
 
     from tls.ca import CA
 
-_ROOT_WARNING = (
-    "This certificate is for the user root, who can read and change everything even with "
-    "authentication on. Authentication is on or may be on, so give each person a separate etcd "
-    "user instead"
-)
+_DEFAULT_NAME = "operator"
 
 
 @registry.action("generate-client-certificates")
@@ -59,14 +52,12 @@ def generate_client_certificates(
                 "read-only or json-gateway. No certificate was issued"
             )
         return _issue_for_metrics(host, common_name or "prometheus", validity_days, key_type)
-    name = (
-        client_archive.check_common_name(common_name)
-        if common_name
-        else deployment.default_common_name(node.peers)
-    )
+    name = client_archive.check_common_name(common_name or _DEFAULT_NAME)
     access = Access(client_archive.check_prefix(prefix), read_only, json_gateway)
     if access.gateway:
         host.require_leader()
+    if access.limited:
+        operator_users.finish_enabling(node, db_related=host.charm.db.related)
     issued = operator_users.issue(
         node, name, validity_days, key_type, access, inherited_ca=inherited_ca(host)
     )
@@ -117,7 +108,6 @@ def _describe_certificate(
         "common-name": issued.name,
         "serial": issued.serial,
         "expires": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(issued.expires_at)),
-        "access": issued.access.describe(),
         "copy": {"cmd": client_archive.copy_command(unit, path)},
     }
 
@@ -127,19 +117,10 @@ def credential_results(node: Node, result: operator_users.Issued) -> dict[str, A
     fast_path.invalidate()
     if node.peers.state().get(EXPORT_KEY):
         node.schedule_reconcile_exactly(0)  # so that a standby learns of the certificate at once
-    issued = result.certificate
-    results = _describe_certificate(node.unit, issued, result.path)
+    results = _describe_certificate(node.unit, result.certificate, result.path)
+    results["access"] = result.access
+    if result.certificate.access.gateway:
+        results["login"] = "new password" if result.new_password else "same password"
     if result.warning:
         results["warning"] = result.warning
-    if issued.name == certificate_manager.ADMIN and _may_have_auth_enabled(node):
-        results["warning"] = _ROOT_WARNING
     return results
-
-
-def _may_have_auth_enabled(node: Node) -> bool:
-    """Return whether authentication is enabled. Assume that it is if etcd does not say."""
-    try:
-        with node.client() as client:
-            return client.auth_enabled() is not False
-    except errors.EtcdError:
-        return True

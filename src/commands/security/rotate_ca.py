@@ -39,7 +39,7 @@ def _rotate_ca(host: ActionHost, domain: str, confirm: bool) -> dict[str, Any]:
         )
     if not confirm:
         command = juju_run.command(node.unit, f"rotate-ca domain={domain} confirm=true")
-        return {**planned, "message": "nothing was changed", "run": command}
+        return {**planned, "message": "Nothing was changed", "run": command}
     node.peers.rotate(domain)
     fast_path.reconcile_soon(node)
     return {
@@ -80,8 +80,7 @@ def describe_rotation(node: Node, domain: str) -> dict[str, Any]:
     issued = [
         f"{each.name}, {int((now - each.issued_at) // certificate.DAY)} days old, "
         f"serial {each.serial}"
-        for each, state in operator_clients.certificate_states(node)
-        if state == "believed"
+        for each in operator_clients.valid_certificates(node)
     ]
     overlap = node.settings.authority_overlap
     restart = (

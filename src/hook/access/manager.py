@@ -14,19 +14,20 @@ import msgspec
 from msgspec import structs
 
 import errors
-from cluster.access import admission
+from cluster.access import accounts, admission
 from cluster.access import plan as access_plan
 from cluster.access.accounts import AuthOperation
 from cluster.access.model import DB_USER, AccessView, AuthStore
 from cluster.model.mode import RESTORES
 from cluster.model.overlap import describe_unconfirmed
+from cluster.model.repair import Repair
 from etcd.client import auth
 from etcd.offline import trust_check
 from etcd.server import service
-from hook.access import operator_users, passwords, record, requests
+from hook.access import operator_users, passwords, record, requests, unrecorded
 from hook.backups.manager import AUTH_KEY, BackupProblem
 from hook.certificates import operator_clients
-from hook.context import client_endpoints, deployment
+from hook.context import client_endpoints, repair_log
 from machine.untrusted import InputError
 from relations.etcd_client_schema import Answer
 from values import juju_run
@@ -36,7 +37,7 @@ if TYPE_CHECKING:
 
     from cluster.access.model import AccessRecord, AccessRequest, OperatorClient, Rejection
     from cluster.access.plan import AccessPlan
-    from hook.context.unit import Node, ObservedNode
+    from hook.context.unit import ObservedNode
     from relations.etcd_client import ClientRelation, EtcdClients
     from relations.etcd_client_schema import RawRequest
 
@@ -44,7 +45,6 @@ log = logging.getLogger(__name__)
 
 REASON = "client-access"
 _RETRY = 10.0  # seconds before a failed change is tried again
-_NAMES_IN_STATUS = 3
 
 
 class AccessStatus(msgspec.Struct, frozen=True):
@@ -69,22 +69,13 @@ def reconcile(node: ObservedNode, endpoint: EtcdClients, *, db_related: bool) ->
     # If it acted, it would delete users that are still needed.
     if not node.peers.is_leader() or node.peers.dying or not node.state.me.token:
         return AccessStatus()
+    unrecorded.record_original_name(node.peers, unrecorded.original_name(node.peers))
     if not node.runs("manage_users"):  # The old cluster must not get any user of ours.
         needs_user = db_related and bool(node.peers.state().get(AUTH_KEY))
         wanted = needs_user or endpoint.related or node.settings.authentication is not None
         return AccessStatus(notice="etcd's users change only after the takeover" if wanted else "")
     with node.peers.tracking_leadership():
         return _Reconcile(node, endpoint, db_related=db_related).run()
-
-
-def has_unrecorded_clients(node: Node) -> bool:
-    """Return whether certificates named `client` may be in use without a record of them.
-
-    The charm's first release issued certificates with that name and kept no record. EasyRSA's
-    global client certificate has that name too.
-    """
-    legacy = deployment.default_common_name(node.peers) == DB_USER
-    return legacy or (node.settings.trust_client_authority and node.external_ca)
 
 
 class _Reconcile:
@@ -115,15 +106,13 @@ class _Reconcile:
         unconfirmed = self._unconfirmed(plan.record)
         confirmations_changed = node.peers.set_unconfirmed_clients(unconfirmed)
         if plan.record.passwords != self._stored.passwords:
-            self._forget_passwords(view.clients)
+            self._forget_passwords()
         if confirmations_changed or plan.record.trust.version != self._stored.trust.version:
             node.schedule_reconcile_exactly(0)  # Juju sends the leader no event for its own write.
         elif plan.recheck_at is not None:
             # Keep the delay short, because this call replaces any reconcile that the planner has
             # scheduled.
             node.schedule_reconcile(max(plan.recheck_at - time.time(), 1.0), within=_RETRY)
-        if plan.enables_at is not None and not self._stored.managed_since:
-            log.warning("%s", _announcement(view, plan.enables_at, most=None))
         return AccessStatus(self._problem(view, plan), self._notice(view, plan, unconfirmed))
 
     # Observing
@@ -140,7 +129,9 @@ class _Reconcile:
             clients=clients,
             password_fingerprints=self._password_fingerprints(clients),
             db_related=self._db_related,
-            unrecorded_clients=has_unrecorded_clients(node),
+            unrecorded_clients=unrecorded.may_exist(node),
+            other_client_ca=bool(node.peers.old_cas()[0]),
+            was_enabled=bool(node.peers.state().get(AUTH_KEY)),
             related=self._endpoint.related,
             requests=tuple(self._read_requests()),
             unreadable=frozenset(self._malformed),
@@ -258,20 +249,20 @@ class _Reconcile:
             return
         with self._node.client() as client:
             auth.apply_changes(client, plan.changes, self._passwords)
-        if any(change.operation is AuthOperation.ENABLE for change in plan.changes):
-            names = ", ".join(access_plan.affected_users(view)) or "none"
-            log.warning(
-                "Turned authentication on. Users that the JSON gateway now rejects: %s", names
-            )
+        enabled = any(change.operation is AuthOperation.ENABLE for change in plan.changes)
+        if enabled and view.was_enabled:
+            cause = "an administrator ran `auth disable`, so every client could use every key"
+            summary = "turned authentication on again"
+            repair_log.update(self._node, Repair(int(view.now), "authentication", summary, cause))
 
     def _defer(self, error: errors.EtcdError) -> None:
         log.warning("Cannot update etcd's users, will retry: %s", error)
         self._error = str(error)
         self._node.schedule_reconcile(_RETRY)
 
-    def _forget_passwords(self, clients: Sequence[OperatorClient]) -> None:
-        """Delete the stored password of each user that has no valid JSON gateway certificate."""
-        needed = {client.user for client in clients if client.gateway}
+    def _forget_passwords(self) -> None:
+        """Delete the stored passwords that no renewal would keep."""
+        needed = operator_users.renewable_gateway_users(self._node)
         known = passwords.read_passwords(self._node.peers)
         if known.keys() - needed:
             kept = {user: known[user] for user in known.keys() & needed}
@@ -322,6 +313,13 @@ class _Reconcile:
                 f"`juju config {view.application} authentication=true`",
                 reason=REASON,
             )
+        limited = [client.user for client in view.clients if client.limited and not client.gateway]
+        if limited and _stays_off(view):
+            return BackupProblem(
+                f"Authentication is off, so the limited certificate of {limited[0]} can use every "
+                f"key. {accounts.describe_enabling(view.application)}. Or revoke the certificate",
+                reason=REASON,
+            )
         if unlisted := admission.unlisted_shared_prefixes(view, plan.record.grants):
             return BackupProblem(
                 f"The prefix {unlisted[0]!r} is still shared, but is not in shared-prefixes. The "
@@ -344,8 +342,8 @@ class _Reconcile:
     def _notice(self, view: AccessView, plan: AccessPlan, unconfirmed: Sequence[int]) -> str:
         if self._error:
             return f"cannot update etcd's users, retrying: {self._error}"
-        if plan.enables_at is not None:
-            return _announcement(view, plan.enables_at)
+        if plan.enables_next:
+            return "turning authentication on"
         if _is_trust_changing(plan.record, view.loaded_version):
             return "updating the trusted client certificates"
         renewed = {grant.relation for grant in plan.record.grants if grant.previous}
@@ -359,11 +357,8 @@ def _is_trust_changing(stored: AccessRecord, loaded_version: int) -> bool:
     return bool(stored.trust.queued) or loaded_version < stored.trust.version
 
 
-def _announcement(view: AccessView, enables_at: float, most: int | None = _NAMES_IN_STATUS) -> str:
-    """Return the notice that authentication will be turned on. It names at most `most` users."""
-    names = access_plan.affected_users(view)
-    if not names:
-        return "turning authentication on"
-    shown = ", ".join(names[:most]) + (", ..." if most and len(names) > most else "")
-    at = time.strftime("%H:%M:%S", time.gmtime(enables_at))
-    return f"turning authentication on at {at} UTC. etcd's JSON gateway will then reject: {shown}"
+def _stays_off(view: AccessView) -> bool:
+    """Return whether authentication is off after this hook, and the charm will not turn it on."""
+    if view.option is None:
+        return view.etcd is not None and not (view.etcd.enabled or view.wants_authentication)
+    return not view.option

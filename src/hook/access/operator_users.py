@@ -2,48 +2,60 @@
 
 from __future__ import annotations
 
+import contextlib
 import logging
 import time
 from typing import TYPE_CHECKING
 
 import msgspec
+from msgspec import structs
 
 import errors
 from cluster.access import accounts
-from cluster.access.model import DB_USER, OperatorClient
+from cluster.access.model import DB_USER, ROOT, AccessView, AuthStore, OperatorClient
 from etcd.client import auth
-from hook.access import passwords, record
+from hook.access import passwords, record, unrecorded
 from hook.certificates import operator_clients
 from relations.peer.schema import PeerError
 from tls.client_archive import BundleError
-from tls.issued import FULL_ACCESS, Access
+from tls.issued import ADMIN, FULL_ACCESS, Access
 
 if TYPE_CHECKING:
     import pathlib
 
-    from cluster.access.model import AccessRecord, AuthStore
+    from cluster.access.model import AccessRecord
     from hook.context.unit import Node
     from tls.ca import CA
     from tls.issued import IssuedCertificate
 
 log = logging.getLogger(__name__)
 
-_PATRONI = (
-    "Patroni needs version 4.1.1 or later to use the password. Give an earlier version only the "
-    "certificate, and keep authentication off"
-)
+FOREIGN = "as set in etcd"
+"""How results name the access of a user that the charm did not create."""
+_NO_ACCESS = "none"
+_ENABLE_ATTEMPTS = 3
 
 
 class Issued(msgspec.Struct, frozen=True):
     """A client certificate that was issued to an operator.
 
-    `path` is the archive with the credentials. `warning` says why the certificate's access differs
-    from what the operator may expect, or is "".
+    Attributes:
+        path: the archive with the credentials.
+        access: what the holder can do, as text.
+        new_password: the archive has another password than the user's previous one.
+        warning: why the holder can do nothing yet, or "".
     """
 
     path: pathlib.Path
     certificate: IssuedCertificate
+    access: str
+    new_password: bool = False
     warning: str = ""
+
+
+def to_client(certificate: IssuedCertificate) -> OperatorClient:
+    """Return a certificate as the access policy sees it."""
+    return OperatorClient(certificate.name, certificate.issued_at, *certificate.access)
 
 
 def valid_clients(node: Node) -> tuple[OperatorClient, ...]:
@@ -54,14 +66,65 @@ def valid_clients(node: Node) -> tuple[OperatorClient, ...]:
     """
     if not operator_clients.issued_certificates(node):
         return ()
-    states = operator_clients.certificate_states(node)
-    if not states:  # Without the CAs, no certificate looks valid, and all users would be deleted.
+    # Without the CAs, no certificate looks valid, and all users would be deleted.
+    if node.peers.authorities() is None:
         raise PeerError("Juju does not find the secret with the cluster's CAs")
-    return tuple(
-        OperatorClient(each.name, each.issued_at, *each.access)
-        for each, state in states
-        if state == "believed"
+    return tuple(map(to_client, operator_clients.valid_certificates(node)))
+
+
+def renewable_gateway_users(node: Node) -> set[str]:
+    """Return the users whose password a renewal keeps, even shortly after the expiry."""
+    certificates = operator_clients.valid_certificates(node, expired=True)
+    return {each.name for each in certificates if each.access.gateway}
+
+
+def describe_access(
+    node: Node, client: OperatorClient, store: AuthStore, stored: AccessRecord
+) -> str:
+    """Return what the holder of a certificate can do while authentication is on."""
+    name = client.user
+    if name == ROOT:
+        return ADMIN
+    if store.is_foreign(name):
+        return FOREIGN
+    for grant in stored.grants:
+        if any(credential.user == name for credential in grant.credentials):
+            return Access(grant.prefix).describe()
+    missing = store.enabled and name not in store.users
+    if missing or not accounts.active_clients([client], stored, node.application):
+        return _NO_ACCESS
+    return Access(client.prefix, client.read_only).describe()
+
+
+def finish_enabling(node: Node, *, db_related: bool) -> None:
+    """Turn authentication on if the option asks for it, and the leader has not done so yet.
+
+    Juju may run an action before the hooks for an option that was set just before it.
+
+    Raises:
+        errors.EtcdError: etcd does not respond.
+    """
+    if not (node.settings.authentication and node.runs("manage_users")):
+        return
+    managed = structs.replace(record.read_record(node.peers), managed_since=time.time())
+    view = AccessView(
+        node.application,
+        time.time(),
+        clients=valid_clients(node),
+        db_related=db_related,
+        unrecorded_clients=unrecorded.may_exist(node),
     )
+    wanted = accounts.wanted_accounts(view, managed)
+    with node.client() as client:
+        for _ in range(_ENABLE_ATTEMPTS):
+            if client.auth_enabled():
+                return
+            store = auth.read_store(client)
+            changes = [c for each in wanted.items() for c in accounts.plan_account(store, *each)]
+            changes += accounts.plan_enable(store)
+            # etcd rejects a change that the leader has made meanwhile.
+            with contextlib.suppress(errors.RefusedError):
+                auth.apply_changes(client, changes, passwords.read_passwords(node.peers))
 
 
 def issue(
@@ -79,8 +142,11 @@ def issue(
     See `operator_clients.issue_certificate` for the arguments. Only the leader may issue a
     certificate for the JSON gateway, because it stores the password.
 
+    Limits need authentication. Only credentials for the JSON gateway are issued with limits while
+    it is off, because their client must switch to them before it is turned on.
+
     Raises:
-        BundleError: the user cannot get this access. Nothing was changed.
+        BundleError: the user cannot get this access. No certificate was issued.
         errors.EtcdError: the access needs a user, and etcd does not respond.
     """
     stored = record.read_record(node.peers)
@@ -93,14 +159,33 @@ def issue(
             "during a takeover. No certificate was issued. Finish the takeover first"
         )
     store = _read_store(node, required=special)
-    if special and store is not None and store.is_foreign(name):
+    if access.limited and not (store.enabled or access.gateway):
+        raise BundleError(
+            "Authentication is off, so the certificate could read and write every key. No "
+            f"certificate was issued. {accounts.describe_enabling(node.application)}. Then try "
+            "again"
+        )
+    if special and store.is_foreign(name):
         raise BundleError(
             f"etcd already has a user {name!r}. The charm did not create that user, and so will "
             "not change it. No certificate was issued. Choose another common-name"
         )
     known = passwords.read_passwords(node.peers) if access.gateway else {}
-    in_use = any(client.gateway for client in grouped.get(name, ()))
-    password = (in_use and known.get(name)) or auth.new_password() if access.gateway else ""
+    kept = known.get(name, "") if name in renewable_gateway_users(node) else ""
+    password = kept or auth.new_password() if access.gateway else ""
+    client = OperatorClient(name, time.time(), *access)
+    # Set up the user first. It may still have the wider access of a revoked certificate.
+    ours = accounts.active_clients([client], stored, node.application)
+    if ours and (special or store.enabled) and node.runs("manage_users"):
+        others = grouped.get(name, [])
+        managed = bool(stored.managed_since or node.settings.authentication)
+        account = accounts.operator_account([*others, client], managed=managed)
+        # Setting a password logs out its clients, even if it is the same password.
+        reset = access.gateway and not (kept and any(other.gateway for other in others))
+        changes = accounts.plan_account(store, name, account, reset_password=reset)
+        with node.client() as online:
+            auth.apply_changes(online, changes, {name: password})
+            store = auth.read_store(online)
     path, certificate = operator_clients.issue_certificate(
         node,
         name,
@@ -113,24 +198,13 @@ def issue(
     )
     if access.gateway:
         passwords.write_passwords(node.peers, known | {name: password})
-    if name in stored.relation_users:
-        warning = (
-            f"The user {name!r} belongs to an etcd-client relation, so this certificate can use "
-            "only that relation's prefix"
-        )
-        return Issued(path, certificate, warning)
-    if (
-        store is not None
-        and node.runs("manage_users")
-        and not accounts.is_reserved(name, node.application)
-    ):
-        clients = [*grouped.get(name, ()), OperatorClient(name, time.time(), *access)]
-        account = accounts.operator_account(clients, managed=bool(stored.managed_since))
-        _create_user(node, store, name, account, password, reset=access.gateway and not in_use)
     if node.peers.is_leader():
         node.schedule_reconcile_exactly(0)  # Juju sends the leader no event for its own write.
-    warnings = (_warning(node, name, access, store, stored), _PATRONI if access.gateway else "")
-    return Issued(path, certificate, ". ".join(filter(None, warnings)))
+    allowed = describe_access(node, client, store, stored)
+    if not store.enabled and allowed != ADMIN:
+        allowed = f"{ADMIN} until authentication is on, then {allowed}"
+    warning = _describe_missing_user(node, name) if allowed == _NO_ACCESS else ""
+    return Issued(path, certificate, allowed, bool(password) and not kept, warning)
 
 
 def _check_access(
@@ -138,7 +212,7 @@ def _check_access(
 ) -> None:
     """Raise BundleError if the user `name` cannot get the requested access.
 
-    A user that belongs to the charm or to a related application can only get the default, full
+    A user that belongs to the charm or to a related application can only get the default
     access. Also, all valid certificates of one user must have the same key prefix and read-only
     setting.
     """
@@ -159,57 +233,26 @@ def _check_access(
             )
 
 
-def _read_store(node: Node, *, required: bool) -> AuthStore | None:
+def _read_store(node: Node, *, required: bool) -> AuthStore:
     """Return etcd's users and roles.
 
-    If `required` is false, return None when authentication is off or etcd does not respond.
+    If `required` is false, return an empty store when authentication is off or etcd does not
+    respond.
     """
     try:
         with node.client() as client:
-            return auth.read_store(client) if required or client.auth_enabled() else None
+            return auth.read_store(client) if required or client.auth_enabled() else AuthStore()
     except errors.EtcdError as error:
         if required:
             raise
         log.info("Cannot read etcd's users. The leader will create the user later: %s", error)
-        return None
+        return AuthStore()
 
 
-def _create_user(
-    node: Node,
-    store: AuthStore,
-    name: str,
-    account: accounts.Account,
-    password: str,
-    *,
-    reset: bool,
-) -> None:
-    """Create or update one etcd user. If that fails, the leader's next reconcile tries again."""
-    if not password and not store.enabled and account.admin:
-        return
-    changes = accounts.plan_account(store, name, account, reset_password=reset)
-    try:
-        with node.client() as client:
-            auth.apply_changes(client, changes, {name: password})
-    except errors.EtcdError as error:
-        log.warning("Cannot create the etcd user %s yet. The leader will retry: %s", name, error)
-
-
-def _warning(
-    node: Node, name: str, access: Access, store: AuthStore | None, stored: AccessRecord
-) -> str:
-    if store is None:
-        return ""
-    if not store.enabled and (access.prefix or access.read_only):
-        return (
-            "Authentication is off, so this certificate can read and write every key. To enforce "
-            f"its limits, run `juju config {node.application} authentication=true`"
-        )
-    created = access != FULL_ACCESS or (
-        stored.managed_since and not accounts.is_reserved(name, node.application)
+def _describe_missing_user(node: Node, name: str) -> str:
+    if accounts.is_reserved(name, node.application):
+        return f"The name {name!r} belongs to a member. Choose another common-name"
+    return (
+        f"Authentication is on, and etcd has no user {name!r}. Create it with `etcdctl user add`, "
+        "or issue a certificate with a prefix and another common-name"
     )
-    if store.enabled and name not in store.users and not created:
-        return (
-            f"Authentication is on, and etcd has no user {name!r}. Create it with `etcdctl user "
-            "add`, or issue a certificate with a prefix and another common-name"
-        )
-    return ""

@@ -39,12 +39,19 @@ def issue_certificate(
     `inherited_ca` is, on a standby, the client CA that it will have after its promotion.
 
     Raises:
-        client_archive.BundleError: the number of days cannot be used, or this unit has no
-            certificates yet.
+        client_archive.BundleError: the number of days cannot be used, this unit has no
+            certificates yet, or too many certificates are valid.
         databag.PeerError: this unit's databag cannot be read.
     """
     signer = _client_ca(node, inherited_ca)
     lifetime = client_archive.check_days(days)
+    valid = valid_certificates(node)
+    if len(valid) >= issued.MAX_VALID:
+        raise client_archive.BundleError(
+            f"{len(valid)} client certificates are valid, and the limit is {issued.MAX_VALID}. No "
+            f"certificate was issued. Run {juju_run.quoted(node.unit, 'list-client-certificates')}"
+            ", and revoke those that are not in use"
+        )
     kind = KeyType(key_type)
     pair = signer.sign("" if access.gateway else name, (), Usage.CLIENT, lifetime, key_type=kind)
     urls = client_endpoints.archive_urls(node)
@@ -54,9 +61,6 @@ def issue_certificate(
         )
     # Fail early if the databag is unreadable: an unrecorded certificate could not be revoked.
     node.peers.extras(node.unit)
-    target = client_archive.CLASSIC_PATH if classic else client_archive.PATH
-    login = client_archive.Login(name, password) if access.gateway else None
-    path = client_archive.write(pair, ca, urls, target, classic=classic, login=login)
     facts = certificate.parse(pair.cert, signer.ca)
     record = IssuedCertificate(
         facts.serial,
@@ -68,8 +72,12 @@ def issue_certificate(
         access,
         kind.value,
     )
+    target = client_archive.CLASSIC_PATH if classic else client_archive.PATH
+    login = client_archive.Login(name, password) if access.gateway else None
+    path = client_archive.write(pair, ca, urls, target, classic=classic, login=login)
     known = [each for each in issued_certificates(node, expired=True) if each.unit == node.unit]
-    node.peers.publish_client_certificates(issued.to_text(issued.with_entry(known, record)))
+    own = issued.shorten([record, *known], {record, *valid}, issued.MAX_PER_UNIT)
+    node.peers.publish_client_certificates(issued.to_text(own))
     return path, record
 
 
@@ -99,7 +107,11 @@ def record_issued(node: Node) -> None:
 
     A list then survives the removal of its unit.
     """
-    node.peers.record_client_certificates(issued.to_text(issued_certificates(node, expired=True)))
+    known = issued_certificates(node, expired=True)
+    # Without the CAs, no certificate looks valid.
+    if len(known) > issued.MAX_VALID and node.peers.authorities():
+        known = issued.shorten(known, set(valid_certificates(node)), issued.MAX_VALID)
+    node.peers.record_client_certificates(issued.to_text(known))
 
 
 def revoked_serials(node: Node) -> dict[str, int]:
@@ -142,6 +154,15 @@ def certificate_states(
     return [(cert, state(cert)) for cert in certificates]
 
 
+def valid_certificates(node: Node, *, expired: bool = False) -> list[IssuedCertificate]:
+    """Return the issued certificates that etcd accepts: not expired, revoked or rotated out.
+
+    With `expired`, also return those that have only expired, in the last month.
+    """
+    states = certificate_states(node, expired=expired)
+    return [each for each, state in states if state == "believed"]
+
+
 def revoke_certificates(node: Node, serial: str, name: str) -> tuple[IssuedCertificate, ...]:
     """On the leader, revoke client certificates and return them.
 
@@ -156,18 +177,11 @@ def revoke_certificates(node: Node, serial: str, name: str) -> tuple[IssuedCerti
     known = revoked_serials(node)
     wanted = serial.lower().replace(":", "").lstrip("0")
     valid = (*issued_certificates(node, expired=True), *scraper_certificates(node, expired=True))
-    # Earlier charm revisions used input such as `CN=alice` literally as the common name, so match
-    # both the name as typed and the parsed name.
-    names = {name}
-    try:
-        names.add(client_archive.parse_common_name(name))
-    except client_archive.BundleError:
-        if all(cert.name != name for cert in valid):
-            raise
+    name = name and client_archive.parse_common_name(name)
     found = [
         cert
         for cert in valid
-        if (cert.serial == wanted if serial else cert.name in names) and cert.serial not in known
+        if (cert.serial == wanted if serial else cert.name == name) and cert.serial not in known
     ]
     if not found:
         which = f"the serial {serial!r}" if serial else f"the common name {name!r}"

@@ -16,7 +16,8 @@ from ops import testing
 
 import charm
 import errors
-from cluster.access import plan, trust
+from backup import keeper_files
+from cluster.access import trust
 from cluster.ca import rotation
 from cluster.model.generation import Generation, Source
 from cluster.model.view import Disk, Etcd, Unit, View
@@ -26,8 +27,10 @@ from etcd.server import config as etcd_config
 from etcd.server import service
 from etcd.server.config import InitialClusterState
 from hook.access import manager, record
+from hook.backups import manager as backup_manager
 from hook.certificates import operator_clients, trust_state
 from hook.certificates.manager import Keyring
+from hook.context import repair_log
 from hook.context.hook_state import HookState
 from hook.context.settings import Settings
 from hook.context.unit import Node, with_observation, with_readiness
@@ -99,7 +102,9 @@ class Site:
         monkeypatch.setattr(goal_state, "goal_state", lambda: {"etcd/0": "active"})
         monkeypatch.setattr(goal_state, "is_leader", lambda: True)
         monkeypatch.setattr(service, "needs_restart", lambda: self._loaded != self._trusted())
-        monkeypatch.setattr(plan, "NOTICE", 0.0)
+        monkeypatch.setattr(repair_log.FILE, "path", self.folder / "repairs.json")
+        for flag in (keeper_files.AUTH_CHANGED, keeper_files.AUTH_RECORDED):
+            monkeypatch.setattr(flag, "path", self.folder / flag.path.name)
         monkeypatch.setattr(trust, "SETTLE", 0.0)
         monkeypatch.setattr(rotation, "RELATION_DELAY", 0.0)
         monkeypatch.setattr(client_archive, "PATH", self.folder / "credentials.tar.gz")
@@ -137,6 +142,7 @@ class Site:
         record.report_loaded_version(node, pins.version)
         self._advance_rotation(node)
         self.status = manager.reconcile(node, etcd.etcd_clients, db_related=etcd.db.related)
+        backup_manager.record_auth(node)
 
     def _advance_rotation(self, node: Node) -> None:
         self.rotations, self.rotation_notes = node.peers.rotations(), []

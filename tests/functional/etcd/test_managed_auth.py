@@ -60,11 +60,6 @@ def test_enabling_authentication_keeps_access_for_existing_clients(site):
     assert site.cluster.client().auth_enabled()
     assert site.users() == {"root", "alice", "client"}
     assert site.access(alice, "/any") == "rw"
-    announced, enabled = (
-        next(i for i, line in enumerate(site.logged) if words in line)
-        for words in ("will then reject: alice, client", "enable authentication")
-    )
-    assert announced < enabled
     site.configure(authentication=False)
     assert not site.cluster.client().auth_enabled()
 
@@ -84,7 +79,6 @@ def test_certificate_access_limits_apply_without_another_hook(site):
 
 def test_gateway_client_logs_in(site):
     tls = site.issue("patroni", prefix="/service/", json_gateway=True)
-    assert "authentication=true" in site.results["warning"]
     site.configure(authentication=True)
     token = log_in(site, tls)
     inside, outside = {"key": "L3NlcnZpY2UvYQ=="}, {"key": "L290aGVy"}
@@ -93,7 +87,6 @@ def test_gateway_client_logs_in(site):
     assert post(site, tls, "kv/put", inside)[0] != 200
     renewed = site.issue("patroni", prefix="/service/", json_gateway=True)
     assert password(renewed) == password(tls)
-    assert "4.1.1" in site.results["warning"]
     databags = [each.local_app_data for each in site.state.relations]
     assert password(tls) not in f"{site.logged} {databags} {site.cluster.nodes[0].log.read_text()}"
 
@@ -126,8 +119,8 @@ def test_charm_adds_only_relation_users_when_auth_was_enabled_manually(site):
 
 def test_users_and_roles_are_reconciled_after_restore(site):
     gateway = site.issue("patroni", json_gateway=True)
-    limited = site.issue("app", prefix="/app/")
     site.configure(authentication=True)
+    limited = site.issue("app", prefix="/app/")
     # The state of an earlier snapshot: other users, other passwords, authentication off.
     for command in (
         "auth disable",

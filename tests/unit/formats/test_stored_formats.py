@@ -39,7 +39,7 @@ from etcd.changelog import segment
 from etcd.datadir import retained, stamp
 from etcd.faults import fault_reports
 from etcd.usage import trend
-from hook.access import passwords
+from hook.access import passwords, unrecorded
 from hook.access import record as access_record
 from hook.backups import manager as backups_manager
 from hook.backups import snapshot_lists
@@ -47,7 +47,6 @@ from hook.certificates import db_clients, old_ca
 from hook.context import (
     client_endpoints,
     config_rollout,
-    deployment,
     local_state,
     progress_file,
     repair_log,
@@ -368,10 +367,10 @@ PLAIN_KEYS = {
     backups_manager: "authentication backup-folder standby-export standby-sequence",
     client_endpoints: "client-urls",
     config_rollout: "options refused-options refused-options-by",
-    deployment: "default-common-name inherited-client-trust",
     load_balancer: "load-balancer drained covers drains client-ip",
     repair_log: "repairs",
     snapshot_lists: "local-snapshots",
+    unrecorded: "default-common-name",
 }
 
 
@@ -492,7 +491,9 @@ def test_stored_peer_relation_is_read_back(commit, monkeypatch):
     _, written = run_hook(testing.State(relations=[empty]), lambda c: write_peers(c, read))
 
     relation = written.get_relation(empty.id)
-    assert_kept(app, relation.local_app_data)
+    state = json.loads(app["state"])
+    state.pop("inherited-client-trust", None)  # Only `trust-client-authority` grants that trust.
+    assert_kept({**app, "state": json.dumps(state)}, relation.local_app_data)
     assert_kept(unit, relation.local_unit_data)
     assert_kept(secrets, {secret.label: secret.latest_content for secret in written.secrets})
 

@@ -420,7 +420,7 @@ def publish_d4dee071(
     passwords.write_passwords(peers, {"web": "placeholder"})
     save("password-fingerprint.txt", passwords.fingerprint("placeholder", "token-1"))
 
-    rollout, deployment = load("hook.context.config_rollout"), load("hook.context.deployment")
+    rollout = load("hook.context.config_rollout")
     balancer = load("hook.reconcile.load_balancer")
     declared = yaml.safe_load((SOURCE.parent / "config.yaml").read_text())["options"]
     options = {name: each["default"] for name, each in declared.items() if "default" in each}
@@ -431,8 +431,7 @@ def publish_d4dee071(
         rollout.AGREED: json.dumps(dict(agreed.raw), sort_keys=True),
         rollout.REFUSED: f"{refused.fingerprint} etcd exited (etcd/1)",
         rollout.REFUSED_BY: f"{refused.fingerprint} etcd/1",
-        deployment._DEFAULT_COMMON_NAME: "client",
-        deployment._TRUSTED_RELATION: "4",
+        "default-common-name": "client",
         balancer._BALANCED: "true",
         balancer._DRAINED: "etcd-1 etcd-2",
         load("hook.context.client_endpoints").STABLE_URLS: "https://192.0.2.7:2379",

@@ -17,7 +17,6 @@ from cluster.model.rotation_record import RotationStage
 from cluster.model.view import Member
 from etcd.server import service
 from hook.certificates import db_clients
-from hook.context import deployment
 from relations import db
 from relations.peer.relation import Peers
 from support.any_record import replace
@@ -322,7 +321,7 @@ def test_non_leader_waits_for_credentials(unit):
 
 def test_client_name_differs_from_operator_name(unit):
     published = certificate.parse(unit.hook()[12]["client_cert"].encode(), cluster_cas().client.ca)
-    assert published.common_name != deployment.COMMON_NAME
+    assert published.common_name != "operator"
 
 
 def test_first_unit_key_is_published_once_unit_zero_is_removed(unit, juju):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 import pathlib
+import time
 import types
 
 import pytest
@@ -18,7 +19,9 @@ from minijuju.agent import actions
 from relations.peer.relation import Peers
 from relations.peer.schema import PeerError
 from tls import client_archive, revocation
+from tls import issued as tls_issued
 from tls.ca import ClusterCAs
+from tls.issued import IssuedCertificate
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 ACTIONS = yaml.safe_load((ROOT / "actions.yaml").read_text())
@@ -141,12 +144,21 @@ def test_leader_record_keeps_certificate_after_unit_clears_its_list(run_hook, ju
     assert [each.name for each in run_hook(operator_clients.issued_certificates)] == ["operator"]
 
 
-def test_result_says_that_certificate_has_full_access(run_hook, tmp_path):
-    run_hook(lambda node: operator_clients.issue_certificate(node, "web", 30))
-    (issued,) = run_hook(operator_clients.issued_certificates)
-    result = types.SimpleNamespace(certificate=issued, path=tmp_path, warning="")
-    results = run_hook(lambda node: generate_client_certificates.credential_results(node, result))
-    assert results["access"] == "full"
+def test_certificate_beyond_the_limit_is_refused_until_one_is_revoked(run_hook):
+    def issue(node):
+        return operator_clients.issue_certificate(node, "new", 30)[1]
+
+    now = int(time.time())
+    others = [
+        IssuedCertificate(f"{n:x}", f"user-{n}", now, now + 999, "etcd/1") for n in range(1, 501)
+    ]
+    run_hook(lambda node: node.peers.record_client_certificates(tls_issued.to_text(others)))
+    with pytest.raises(client_archive.BundleError, match="limit is 500"):
+        run_hook(issue)
+    run_hook(lambda node: operator_clients.revoke_certificates(node, "", "user-7"))
+    new = run_hook(issue)
+    run_hook(operator_clients.record_issued)
+    assert set(run_hook(operator_clients.issued_certificates)) == {new, *others} - {others[6]}
 
 
 @pytest.mark.parametrize(("name", "printed"), [(123, "123"), (1e3, "1000.0"), (True, "true")])
@@ -164,8 +176,8 @@ def test_non_string_name_suggests_quoted_command(tmp_path, name, printed):
     ) in str(refused.value)
 
 
-def test_revoke_by_subject_covers_both_spellings(run_hook):
+def test_revoke_accepts_a_subject(run_hook):
     for typed in ("CN=alice", "alice", "bob"):
         run_hook(lambda node, typed=typed: operator_clients.issue_certificate(node, typed, 30))
     revoked = run_hook(lambda node: operator_clients.revoke_certificates(node, "", "CN=alice"))
-    assert {each.name for each in revoked} == {"CN=alice", "alice"}
+    assert {each.name for each in revoked} == {"alice"}

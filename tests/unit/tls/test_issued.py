@@ -66,16 +66,15 @@ def test_name_is_sanitized():
     assert one.name.isprintable()
 
 
-@pytest.mark.parametrize("expires_at", [4001, 9000])
-def test_full_unit_list_keeps_the_new_entry(expires_at):
-    known = [IssuedCertificate(f"{n:x}", "x", n, 5000 + n, "etcd/0") for n in range(1, 200)]
-    new = IssuedCertificate("ffff", "new", 4000, expires_at, "etcd/0")
-    assert issued.with_entry(known, new) == (new, *reversed(known[100:]))
+def test_shortened_list_keeps_every_valid_certificate():
+    known = [IssuedCertificate(f"{n:x}", "x", n, 5000, "etcd/0") for n in range(1, 10)]
+    assert set(issued.shorten(known, known[:5], 3)) == set(known[:5])
+    assert set(issued.shorten(known, known[:2], 3)) == {*known[:2], known[-1]}
 
 
-def test_entry_limit_keeps_entries_that_expire_last():
+def test_latest_drops_only_duplicates_and_expired_entries():
     known = [IssuedCertificate(f"{n:x}", "x", n, 5000 - n, "etcd/0") for n in range(1, 600)]
-    assert set(issued.latest(known)) == set(known[:500])
+    assert set(issued.latest(known)) == set(known)
     assert issued.latest([SAMPLE, SAMPLE]) == (SAMPLE,)
     assert issued.latest([SAMPLE], now=2000.0) == ()
 

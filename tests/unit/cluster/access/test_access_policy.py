@@ -112,7 +112,7 @@ class Leader:
 
     def settle(self) -> plan.AccessPlan:
         for _ in range(6):
-            planned = self.hook(plan.NOTICE)
+            planned = self.hook(30.0)
             self.restart()
         assert not planned.changes and planned.recheck_at is None
         return planned
@@ -159,14 +159,37 @@ def test_default_settings_create_no_users_and_leave_auth_off(leader):
 
 
 def test_existing_clients_get_users_before_auth(leader):
-    leader.change(db_related=True, clients=(OperatorClient("alice"),))
-    leader.ask(request(1, "app"))
-    assert leader.hook().enables_at == leader.view.now + plan.NOTICE
+    leader.change(option=True, db_related=True, clients=(OperatorClient("alice"),))
+    assert leader.hook().enables_next
     assert leader.etcd.prefixes("alice") == leader.etcd.prefixes("client") == {""}
-    leader.hook(plan.NOTICE - 1)
     assert not leader.etcd.enabled
-    leader.hook(1)
-    assert leader.etcd.enabled
+
+
+@pytest.mark.parametrize(
+    ("others", "at_risk"),
+    [
+        ({"clients": (OperatorClient("patroni"),)}, True),
+        ({"db_related": True}, True),
+        ({"unrecorded_clients": True}, True),
+        ({"other_client_ca": True}, True),
+        ({"clients": (OperatorClient("patroni", gateway=True),)}, False),
+    ],
+)
+def test_relation_turns_auth_on_only_if_no_client_is_at_risk(leader, others, at_risk):
+    leader.change(**others)
+    leader.ask(request(1, "app"))
+    assert codes(leader.settle()) == ({1: Refusal.AUTHENTICATION_OFF} if at_risk else {})
+    assert leader.etcd.enabled is not at_risk
+    leader.change(option=True)
+    assert codes(leader.settle()) == {} and leader.answered() == {1: "app"}
+
+
+def test_disabled_auth_is_enabled_in_the_same_hook_for_a_relation(serving):
+    serving.change(db_related=True, was_enabled=True)
+    serving.change(record=replace(serving.record, managed_since=0.0))
+    serving.etcd.enabled = False
+    serving.hook()
+    assert serving.etcd.enabled
 
 
 def test_auth_is_recorded_one_hook_before_it_is_enabled(leader):
@@ -203,7 +226,7 @@ def test_manually_enabled_auth_gets_only_the_needed_users(leader):
 
 
 def test_no_client_is_trusted_before_auth_is_on(leader):
-    leader.change(db_related=True)
+    leader.change(option=True, db_related=True)
     leader.ask(request(1, "app"))
     while not leader.etcd.enabled:
         assert not leader.trusted() and not leader.answered()
@@ -268,7 +291,7 @@ def test_user_name_already_in_use_is_rejected(serving, user):
     ["", "/", "/app", "/app/in/", "/etcd-charm/x", "/registry/", "/w/x", "/a\n", "/" + "x" * 512],
 )
 def test_invalid_or_already_used_prefix_is_rejected(serving, prefix):
-    serving.change(db_related=True, clients=(OperatorClient("writer", prefix="/w/"),))
+    serving.change(clients=(OperatorClient("writer", prefix="/w/"),))
     serving.ask(request(1, "app"), replace(request(2, "other"), prefix=prefix))
     assert codes(serving.settle()) == {2: Refusal.PREFIX}
     assert "other" not in serving.etcd.users

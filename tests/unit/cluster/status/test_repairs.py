@@ -97,9 +97,15 @@ def test_release_rollback_is_recorded():
 
 @pytest.mark.parametrize(
     ("of_kind", "age", "noted"),
-    [("data", 60, True), ("recovery", 60, True), ("data", 90_000, False), ("restart", 60, False)],
+    [
+        ("data", 60, True),
+        ("recovery", 60, True),
+        ("authentication", 60, True),
+        ("data", 90_000, False),
+        ("restart", 60, False),
+    ],
 )
-def test_status_notes_recently_replaced_data(of_kind: str, age: int, noted: bool):
+def test_status_mentions_recent_notable_repairs(of_kind: str, age: int, noted: bool):
     plan = planner.plan(view(now=1e6, repairs=(Repair(1_000_000 - age, of_kind, "did this"),)))
     assert (plan.status, plan.message) == ("active", "Healthy with 3 known peers")
     assert [each.message.startswith("did this") for each in plan.advisories] == [True] * noted
