@@ -317,11 +317,11 @@ options:
     type: boolean
     default: true
     description: |
-      Whether to compact, defragment and disarm NOSPACE when the database is full, and to free space
-      before a disk that is smaller than the quota is full. The charm keeps the history that
-      auto-compaction-retention covers or, if that is off, as much as fits. With the archive, it
-      discards only archived history. If false, writes stay blocked until you run compact, defrag
-      and alarm-disarm.
+      Whether to discard old history before the database outgrows its quota, disk or memory, and to
+      compact, defragment and disarm NOSPACE if it is full all the same. The charm keeps the history
+      that auto-compaction-retention covers or, if that is off, as much as fits. History that is not
+      archived goes only if writes would stop. If false, a full database blocks writes until you run
+      compact, defrag and alarm-disarm.
   recover-quorum-loss:
     type: boolean
     default: false

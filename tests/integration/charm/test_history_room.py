@@ -16,11 +16,13 @@ from etcd.client.api import Client
 from tls import pem_files
 
 if TYPE_CHECKING:
+    import pathlib
     from collections.abc import Iterator
 
 UNITS = 3
 QUOTA = 64 << 20
 VALUE_SIZE = 20_000
+MEMORY = 640 << 20
 RATE = 1 << 20  # bytes per second
 
 
@@ -35,11 +37,15 @@ def cluster(juju, etcd_charm) -> Cluster:
     return cluster
 
 
+def connect(cluster: Cluster, directory: pathlib.Path) -> Client:
+    folder = next(cluster.credentials(directory).rglob("ca.crt")).parent
+    tls = pem_files.TLSFiles(folder / "ca.crt", folder / "client.crt", folder / "client.key")
+    return Client(cluster.endpoints(), tls, timeout=60)
+
+
 @pytest.fixture(scope="module")
 def online(cluster, tmp_path_factory) -> Iterator[Client]:
-    folder = next(cluster.credentials(tmp_path_factory.mktemp("client")).rglob("ca.crt")).parent
-    tls = pem_files.TLSFiles(folder / "ca.crt", folder / "client.crt", folder / "client.key")
-    with Client(cluster.endpoints(), tls, timeout=60) as client:
+    with connect(cluster, tmp_path_factory.mktemp("client")) as client:
         yield client
 
 
@@ -51,14 +57,22 @@ def keeper_logs(cluster) -> Iterator[None]:
         print(unit, log, sep="\n")
 
 
-def write(online: Client, total: float) -> None:
+def write(online: Client, total: float, rate: float = RATE) -> None:
     """Overwrite a few keys with `total` bytes. A request that fails raises an error."""
     began = time.monotonic()
     for number in range(int(total / VALUE_SIZE)):
         online.put(f"/service/{number % 5}", os.urandom(VALUE_SIZE))
-        time.sleep(max(began + number * VALUE_SIZE / RATE - time.monotonic(), 0))
+        time.sleep(max(began + number * VALUE_SIZE / rate - time.monotonic(), 0))
     print("database sizes:", [probe.status.db_size for probe in online.statuses()])
     assert not online.alarms()
+
+
+def test_archiver_starts_before_the_first_backup(cluster):
+    def read_log() -> str:
+        logs = cluster.everywhere("journalctl -u etcd-keeper --no-pager").values()
+        return next((log for log in logs if "Stored backup" in log), "")
+
+    assert "Started the archiver" in eventually(read_log, every=3).partition("Stored backup")[0]
 
 
 def test_archived_history_makes_room(cluster, online):
@@ -80,8 +94,21 @@ def test_failing_remote_stops_no_write(cluster, online):
     write(online, 0.7 * QUOTA)
     assert not online.has_revision(first)
     unit = cluster.leader()
-    eventually(
-        lambda: "not archived" in cluster.shell(unit, "etcd-admin health", ok=False), every=5
-    )
-    print({name: each.workload_status.message for name, each in cluster.units().items()})
-    print(cluster.shell(unit, "etcd-admin health; etcd-admin usage --sample 0", ok=False))
+    eventually(lambda: "not archived" in cluster.shell(unit, "etcd-admin health", ok=False), 60)
+
+
+def test_database_stays_within_the_memory(juju, etcd_charm, tmp_path):
+    juju.deploy(etcd_charm, "small")
+    small = Cluster(juju, "small").wait_healthy(1)
+    unit = small.leader()
+    small.shell(unit, f"systemctl set-property --runtime etcd MemoryMax={MEMORY}")
+    results = small.run("usage", sample="0").results
+    if int(results["room"]) > MEMORY:
+        pytest.skip("this machine has no memory controller")
+    with connect(small, tmp_path) as client:
+        first = client.put("/first", "1")
+        write(client, MEMORY / 2, rate=4 * RATE)
+        assert not client.has_revision(first)
+        assert client.status().db_size < int(results["room"])
+    print(small.run("usage", sample="0").results["usage"])
+    assert "MiB of memory" not in small.units()[unit].workload_status.message
