@@ -24,7 +24,7 @@ from etcd.server import service
 from hook import advisories, failures, unit_status
 from hook.backups.manager import Backups
 from hook.certificates import operator_clients
-from hook.context import config_rollout
+from hook.context import config_rollout, stamp_copy
 from hook.context.hook_state import HookState
 from hook.context.local_state import LocalState
 from hook.context.unit import Node
@@ -277,7 +277,7 @@ class EtcdCharm(ops.CharmBase):
             local.await_disk(service.DATA_ROOT)
         root, storage = data_root.locate_data(service.DATA_ROOT, mounted)
         settings = config_rollout.read_settings(self.config, self.peers, self.app.name)
-        return Node(
+        node = Node(
             unit=self.unit.name,
             peers=self.peers,
             options=self.config,
@@ -288,6 +288,8 @@ class EtcdCharm(ops.CharmBase):
             storage=storage,
             external_ca=self.certificates.related,
         )
+        stamp_copy.restore_if_lost(node)
+        return node
 
     def build_backups(self, node: Node) -> Backups:
         """Return the application's backups, on the remote that is configured or related."""
