@@ -276,7 +276,8 @@ options:
       Whether etcd's authentication is on. With true, the charm first creates users for the db
       relation and every issued certificate. JSON gateway clients such as Patroni need new
       credentials beforehand; see check-authentication. With false, new etcd-client requests are
-      rejected. If unset, the first etcd-client relation turns authentication on, and it stays on.
+      rejected. If unset, the first etcd-client relation turns authentication on, unless that could
+      lock out another client.
   shared-prefixes:
     type: string
     default: ""
@@ -289,8 +290,7 @@ options:
     type: boolean
     description: |
       Whether etcd accepts client certificates from the CA on the certificates relation. That CA and
-      all its applications can then act as any user, including root. Unset means false, unless the
-      cluster was deployed with 0.1.0.
+      all its applications can then act as any user, including root. Unset means false.
   etcd-source:
     type: string
     default: auto

@@ -403,11 +403,11 @@ REASONS: Mapping[str, Reason] = {
     ),
     "client-access": Reason(
         "blocked",
-        ("Rejected a request of …", "Authentication is off, so applications on etcd-client …"),
-        "An application on `etcd-client` sent an unusable certificate, asked for a user or "
-        "prefix that is taken, or needs `authentication`.",
-        "That application keeps any access that it had.",
-        "Correct the request in that application, or remove the relation.",
+        ("Rejected a request of …", "Authentication is off, so …"),
+        "An application on `etcd-client` sent an unusable certificate, or asked for a user or "
+        "prefix that is taken. Or an application or a limited certificate needs `authentication`.",
+        "Each client keeps any access that it had.",
+        "Follow the message. For a rejected request, you can also remove the relation.",
     ),
     "backups": Reason(
         "blocked",

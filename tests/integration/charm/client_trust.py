@@ -1,4 +1,4 @@
-"""Check which clients a cluster trusts, and its default common name for clients."""
+"""Check which clients a cluster trusts."""
 
 from __future__ import annotations
 
@@ -52,18 +52,3 @@ def gateway_access(cluster: Cluster, client: ssl.SSLContext) -> set[bool]:
             return False
 
     return {can_read(endpoint) for endpoint in cluster.endpoints()}
-
-
-def check_inherited_defaults(cluster: Cluster, client: ssl.SSLContext, *, inherited: bool) -> None:
-    """Assert that a refreshed cluster behaves as the first release did, or as later ones do.
-
-    Args:
-        cluster: a healthy cluster that is related to EasyRSA.
-        client: the result of `easyrsa_client`.
-        inherited: whether the cluster was deployed with the first release.
-    """
-    eventually(lambda: gateway_access(cluster, client) == {inherited}, timeout=60)
-    assert ("client-trust" in cluster.run("certificates").results) is inherited
-    for unit in cluster.units():
-        issued = cluster.run("generate-client-certificates", unit).results
-        assert issued["common-name"] == ("client" if inherited else "operator")

@@ -23,7 +23,7 @@ def test_actions_reject_empty_values(cluster: Cluster):
 def test_actions_accept_choices_in_any_case(cluster: Cluster):
     assert len(json.loads(cluster.run("member-list", format="JSON").results["members"])) == 1
     issued = cluster.run("generate-client-certificates", **{"key-type": "EC"})
-    assert issued.results["access"] == "full"
+    assert issued.results["access"] == "admin"
 
 
 def test_snapshots_from_etcd_admin_and_action_can_be_restored(cluster: Cluster):

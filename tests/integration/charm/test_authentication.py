@@ -8,7 +8,6 @@ from __future__ import annotations
 import dataclasses
 import json
 import pathlib
-import time
 from typing import Any
 
 import archives
@@ -132,35 +131,28 @@ def primary_is_kept(site: Site, patroni: Patroni):
 
 def test_check_action_lists_affected_clients(site: Site, patroni: Patroni):
     site.issue("alice", unit=site.follower())
-    site.issue("auditor", prefix="/app/", read_only=True)
-    site.issue("retired", prefix="/retired/")
+    site.refusal("generate-client-certificates", common_name="auditor", prefix="/app/")
     results = site.run("check-authentication").results
     assert results["authentication"] == "off"
-    assert results["affected"] == "alice, auditor, postgres, retired"
-    assert site.access("auditor", "/other") == "rw"
+    assert results["affected"] == "alice, postgres"
 
 
 def test_patroni_switches_credentials(site: Site, patroni: Patroni):
     primary = patroni.primary_identity()
     patroni.switch_credentials(site.issue("patroni", json_gateway=True, prefix="/service/"))
     site.run("revoke-client-certificate", common_name="postgres")
-    assert site.run("check-authentication").results["affected"] == "alice, auditor, retired"
+    assert site.run("check-authentication").results["affected"] == "alice"
     patroni.await_renewals(3)
     assert patroni.primary_identity() == primary
 
 
 def test_patroni_keeps_primary_when_auth_is_enabled(site: Site, patroni: Patroni, primary_is_kept):
     site.early_backup = site.run("create-backup").results["backup"]["id"]
-    processes, began = site.etcd_processes(), time.monotonic()
+    processes = site.etcd_processes()
     site.juju.config("etcd", {"authentication": True})
-    site.says(site.leader(), "alice, auditor, retired", timeout=30)
-
-    def enforced() -> bool:
-        assert site.access("alice", "/other") == "rw"
-        return site.access("auditor", "/other") == "denied"
-
-    eventually(enforced, timeout=60)
-    assert time.monotonic() - began > 30
+    site.issue("auditor", prefix="/app/", read_only=True)
+    site.issue("retired", prefix="/retired/")
+    assert [site.access(user, "/other") for user in ("alice", "auditor")] == ["rw", "denied"]
     site.wait_healthy(UNITS)
     primary_is_kept()
     assert site.etcd_processes() == processes

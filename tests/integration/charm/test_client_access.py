@@ -106,7 +106,7 @@ def no_failed_write(cluster: Cluster, *apps: str) -> Iterator[None]:
         assert not [line for line in errors if any(words in line for words in REJECTIONS)]
 
 
-def test_first_relation_keeps_access_for_existing_clients(cluster, tmp_path):
+def test_first_relation_waits_for_the_option_and_keeps_existing_clients(cluster, tmp_path):
     folder = next(cluster.credentials(tmp_path, "alice").rglob("ca.crt")).parent
     issued = pem_files.TLSFiles(folder / "ca.crt", folder / "client.crt", folder / "client.key")
     with Client(cluster.endpoints(), issued, 10) as alice:
@@ -114,7 +114,9 @@ def test_first_relation_keeps_access_for_existing_clients(cluster, tmp_path):
         with no_failed_write(cluster, "consumer"):
             for app in REQUIRERS:
                 cluster.juju.integrate(f"{app}:etcd-client", "etcd:etcd-client")
-            print(cluster.says(cluster.leader(), "alice, client"))
+            print(cluster.says(cluster.leader(), "authentication=true"))
+            assert not alice.auth_enabled()
+            cluster.juju.config("etcd", {"authentication": True})
             for app in REQUIRERS:
                 await_status(cluster, app, "active", app)
         assert alice.auth_enabled()

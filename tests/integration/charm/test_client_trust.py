@@ -41,33 +41,26 @@ def trusted_client(cluster: Cluster, folder: pathlib.Path):
     return client
 
 
-def test_refresh_keeps_client_trust_and_gateway_on_etcd_3_4(clusters, etcd_charm, tmp_path):
+def test_only_the_option_keeps_client_trust_after_a_refresh(clusters, etcd_charm, tmp_path):
     cluster = clusters["etcd"]
     client = trusted_client(cluster, tmp_path)
     released_charms.refresh(cluster, etcd_charm)
     assert all(version.startswith("3.4.") for version in release.versions(cluster))
-    client_trust.check_inherited_defaults(cluster, client, inherited=True)
+    eventually(lambda: client_trust.gateway_access(cluster, client) == {False})
+    cluster.juju.config(cluster.app, {"trust-client-authority": True})
+    eventually(lambda: client_trust.gateway_access(cluster, client) == {True})
 
 
-def test_refresh_through_second_release_keeps_client_trust(clusters, etcd_charm, tmp_path):
-    """A refresh to the second release never completes, so the external CA stays trusted."""
+def test_refresh_through_second_release_ends_client_trust(clusters, etcd_charm, tmp_path):
+    """A refresh to the second release never completes."""
     cluster = clusters["twice"]
     client = trusted_client(cluster, tmp_path)
     cluster.juju.refresh(cluster.app, path=released_charms.pack(SECOND, etcd_charm))
     cluster.says(cluster.leader(), "another program listens")
-    assert client_trust.gateway_access(cluster, client) == {True}
     released_charms.refresh(cluster, etcd_charm)
-    client_trust.check_inherited_defaults(cluster, client, inherited=True)
-
-
-def test_option_turns_off_client_trust_inherited_from_first_release(clusters, tmp_path):
-    cluster = clusters["twice"]
-    client = trusted_client(cluster, tmp_path)
-    cluster.juju.config(cluster.app, {"trust-client-authority": False})
     eventually(lambda: client_trust.gateway_access(cluster, client) == {False})
     cluster.wait_healthy(1)
-    assert client_trust.gateway_access(cluster, client) == {False}
-    assert "client-trust" not in cluster.run("certificates").results
+    assert cluster.run("generate-client-certificates").results["common-name"] == "operator"
 
 
 def test_generated_certificate_matches_action_results(clusters, tmp_path):

@@ -156,6 +156,7 @@ def test_monitoring_agent_can_vanish(cluster):
 
 
 def test_client_in_another_model_loses_access(cluster):
+    cluster.juju.config("etcd", {"authentication": True})
     cluster.juju.integrate("new:etcd-client", "etcd:etcd-client")
     await_access(cluster, "new", expected=True)
     drop(cluster, "etcd-client")
