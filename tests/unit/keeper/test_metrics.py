@@ -154,6 +154,15 @@ def test_archive_verification_age_starts_at_second_backup_revision(scheduled):
         assert f"etcd_archive_proven_age_seconds {age}\n" in found
 
 
+def test_archive_alerts_have_no_series_where_no_archive_can_run():
+    name = "etcd_archive_interval_seconds"
+    config = replace(CONFIG, archive_interval=10.0)
+    assert page(config)[name] == 10
+    assert name not in page(replace(config, remote=""))
+    assert name not in page(replace(config, interval=0.0))
+    assert name not in page(config, replace(STATUS, write_denial="the folder is another's"))
+
+
 @pytest.mark.parametrize("present", Fault)
 def test_every_fault_is_exported_as_0_or_1(present):
     text = metrics.render(CONFIG, STATUS, SEEN, NOW, faults=[present])
