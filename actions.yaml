@@ -48,7 +48,9 @@ restore:
   description: Replace all data with a backup, a point in time or a file.
   x-help: |
     Replace all data with a backup, a point in time or a snapshot file. Leader only. It acts at
-    once, unless you give dry-run=true. The new data is verified and must fit in
+    once, unless you give dry-run=true. It stops, and gives the command for each choice, if "latest"
+    or "proven" would leave out newer data, or if the cluster would lose all its keys.
+    The new data is verified and must fit in
     quota-backend-bytes. A failed restore puts the previous data back. The action returns when the
     restore has started, with revision, units, generation, authentication (its state afterwards),
     any warning, and for a backup, backup-id and backup-time. For deleted keys, prefer undelete. If
@@ -68,8 +70,7 @@ restore:
         An ID from list-backups, "latest" for the newest sound backup, or "proven" for the newest
         verified one. This leaves out archived changes, which the result left-out counts;
         time=latest includes them. Only its ID restores a backup that is damaged or in doubt.
-        Without a remote, "latest" is the leader's newest local snapshot, and is refused if it would
-        empty the cluster.
+        Without a remote, "latest" is the leader's newest local snapshot.
     time:
       type: [string, number]
       minimum: 1
@@ -100,6 +101,11 @@ restore:
       default: false
       description: |
         Delete the replaced data once the restored cluster is healthy.
+    allow-empty:
+      type: boolean
+      default: false
+      description: |
+        Restore data that holds no keys, although the cluster has some.
     allow-missing-hash:
       type: boolean
       default: false

@@ -78,12 +78,12 @@ def _time_replay(standby: Cluster, folder: pathlib.Path) -> float:
     mirror = Mirror(folder)
     point = mirror.point()
     assert point is not None
-    assert point.chain
-    segments = [mirror.path / each.name for each in point.chain]
+    assert point.segments
+    segments = [mirror.path / each.name for each in point.segments]
     os.sync()
     with stopwatch() as seconds:
         path = mirror.path / f"{point.base.id}.db"
-        rebuild.roll_forward(path, point.base, point.revision, segments)
+        rebuild.roll_forward(path, point, segments)
         return seconds()
 
 

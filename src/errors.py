@@ -115,10 +115,6 @@ class GapError(ArchiveError):
     """The archived changes skip a revision, or contain an incomplete one."""
 
 
-class ReplayFailedError(EtcdError):
-    """A point in time cannot be prepared, because its archived changes cannot be replayed."""
-
-
 class OptionsError(EtcdError):
     """etcd cannot start with the new options. The previous options stay in use."""
 

@@ -20,9 +20,9 @@ import msgspec
 import errors
 from backup import create, verify
 from backup.admin import operations
+from backup.admin.chooser import Chooser
 from backup.admin.restore_target import RestoreTarget
-from backup.pitr import archive
-from backup.restore import fetch, snapshot_file
+from backup.restore import snapshot_file
 from etcd.client import responses
 from etcd.client.api import Client
 from etcd.storage import bbolt_writer
@@ -59,50 +59,29 @@ class DiffSummary(msgspec.Struct):
 
 
 @contextlib.contextmanager
-def read_target(
-    backups: operations.Operations, target: RestoreTarget, prefix: str
-) -> Generator[Iterator[responses.KeyValue]]:
-    """Yield the keys that start with `prefix` at a restore target, in order.
+def serve_point(
+    backups: operations.Operations, revision: int, at: float | None
+) -> Generator[tuple[Client, RestoreTarget]]:
+    """Yield a client of a temporary etcd with the data of `Chooser.point`, and its source.
+
+    Read at the target's revision. The temporary etcd deletes keys as their leases expire, so its
+    newest revision may lack some of the keys.
 
     Raises:
+        BackupError: that point cannot be restored.
         errors.EtcdError: the temporary etcd did not start.
-        RemoteError: the backup or a segment cannot be downloaded, or is damaged.
+        RemoteError: the remote cannot be read.
     """
-    with serve_target(backups, target) as client:
-        # Read at the target revision, not at the newest revision. The temporary etcd deletes keys
-        # as their leases expire, so its newest revision may lack some of the keys.
-        yield client.iter_prefix(prefix, target.plan.revision)
-
-
-@contextlib.contextmanager
-def serve_target(backups: operations.Operations, target: RestoreTarget) -> Generator[Client]:
-    """Yield a client of a temporary etcd that holds the data of a restore target.
-
-    This raises the same exceptions as `read_target`.
-    """
-    base = target.plan.base
-    revision = target.plan.revision
-    listing = target.found.listing
-    remote = other = None
-    if listing.local:
-        backups.require_own(listing, base)
-        source = fetch.local_source_of(listing.local[base.id], base, revision)
-    else:
-        remote, other = backups.remotes_for(listing, base.id)
-        source = fetch.source_of(backups.folder, base).to_point_in_time(
-            revision=revision, segments=archive.chain_digest(target.plan.segments)
-        )
     with create.work_directory(backups.workdir) as folder:
-        fetched = fetch.fetch(
-            source,
-            folder / "fetched",
-            remote,
-            other=other,
-            keys=backups.keys,
-            listed=target.plan.segments,
-        )
-        with verify.serve_snapshot(fetched.path, folder / "past") as client:
-            yield client
+        chooser = Chooser(backups, folder / "fetched")
+
+        def build() -> tuple[RestoreTarget, pathlib.Path]:
+            target = chooser.point(revision, at)
+            return target, chooser.build(target)
+
+        target, path = chooser.until_intact(build)
+        with verify.serve_snapshot(path, folder / "past") as client:
+            yield client, target
 
 
 @contextlib.contextmanager

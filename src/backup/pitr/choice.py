@@ -101,7 +101,8 @@ def find(
 
 def _list_sound(listing: Listing, wanted: Newest, damaged: Collection[str]) -> list[Manifest]:
     """Return the newest sound backup, followed by the earlier ones of the same cluster."""
-    trusted = listing.signed
+    # Each restore starts far above all earlier revisions, so one application's need no clock.
+    trusted = sorted(listing.signed, key=lambda each: each.revision, reverse=True)
     if not trusted and not wanted.signed:
         trusted = listing.own or listing.manifests
     backups = [

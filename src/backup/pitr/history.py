@@ -8,7 +8,6 @@ import math
 from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
-from msgspec import structs
 
 from backup.catalog import manifest
 from backup.pitr import archive
@@ -158,19 +157,6 @@ class HistoryReader:
                 if uncertainty <= _MAX_UNCERTAINTY:
                     return RecoveryPoint(before.revision, following.cluster_id, uncertainty)
         return None
-
-    def drop_if_damaged(self, point: RecoveryPoint) -> None:
-        """Check the segment that contains `point`. If it is damaged, remove it from `points`.
-
-        The revision may still be restorable from a later backup.
-        """
-        try:
-            held = self.points.segments_around(point.revision, 0, point.cluster_id)[-1:]
-        except RecoveryPointError:  # no segment contains it
-            return
-        damaged = {*held} - {*self._source.download_intact(held, self._folder)}
-        left = tuple(segment for segment in self.points.segments if segment not in damaged)
-        self.points = structs.replace(self.points, segments=left)
 
     def changes_around(self, point: RecoveryPoint, count: int) -> tuple[ArchivedChange, ...]:
         """Return the last `count` key changes up to a recovery point, and `count` after it.

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import bisect
-import itertools
+import collections
 import shutil
 from typing import TYPE_CHECKING
 
@@ -12,6 +12,8 @@ import progress
 from backup.catalog.manifest import Manifest
 from backup.catalog.signing import Keys
 from backup.pitr import archive, recovery_points, segment_list
+from backup.pitr.archive import DamagedError
+from backup.pitr.recovery_points import RebuildPlan
 from backup.remote import error_map
 from backup.remote.error_map import RemoteError
 from etcd.changelog import auth, kv_hash, replay, segment
@@ -22,6 +24,9 @@ from machine import files
 if TYPE_CHECKING:
     import pathlib
     from collections.abc import Sequence
+
+DOWNLOADS = "segments"
+"""The folder next to the snapshot to which segments are downloaded. Files in it are reused."""
 
 
 def rebuild(
@@ -53,9 +58,10 @@ def rebuild(
         A warning about the keys whose TTL was guessed, or "".
 
     Raises:
-        RemoteError: the rebuild failed. The file at `path` is then unusable.
+        DamagedError: the segments that it names cannot be used.
+        RemoteError: the rebuild failed for another reason. In both cases, `path` is unusable.
     """
-    downloads = path.with_name("segments")
+    downloads = path.with_name(DOWNLOADS)
     warning = ""
 
     def find_leases(missing: LeasedKeys) -> ArchivedLeases:
@@ -69,7 +75,8 @@ def rebuild(
         elif revision > base.revision:
             every = listed or source.list_segments(base.cluster_id)
             found = _planned_segments(every, keys, base.revision, revision, digest, chosen)
-            warning = roll_forward(path, base, revision, download(source, found, downloads))
+            plan = RebuildPlan(revision, base, found)
+            warning = roll_forward(path, plan, download(source, found, downloads))
         if enable_auth:
             _enable_auth(path)
     except errors.ArchiveError as error:
@@ -84,35 +91,46 @@ def download(
 ) -> list[pathlib.Path]:
     """Call `Archive.download` if the disk has room, and report the progress."""
     total = sum(each.size for each in segments)
-    _check_space(folder.parent, total)  # etcd shares this disk
-    folder.mkdir(mode=0o700, exist_ok=True)
+    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+    _check_space(folder, max(total - _size(folder), 0))  # etcd shares this disk
     with progress.phase("Downloading the archive", total, measure=lambda: _size(folder)):
         return source.download(segments, folder)
 
 
-def roll_forward(
-    path: pathlib.Path, base: Manifest, revision: int, segments: list[pathlib.Path]
-) -> str:
-    """Replay checked segment files onto the backup at `path`, up to a revision.
+def roll_forward(path: pathlib.Path, plan: RebuildPlan, paths: list[pathlib.Path]) -> str:
+    """Replay a plan's segments, whose checked files are in `paths`, onto the backup at `path`.
 
     Return the same warning as `rebuild`.
 
     Raises:
-        errors.ArchiveError: a segment is malformed, or the result has the wrong hash.
+        DamagedError: a segment is malformed, or the result has the wrong hash.
         RemoteError: the disk has too little space.
     """
-    headers = [segment.read_header_at(each) for each in segments]
-    _check_space(path.parent, sum(header.size for header in headers))
-    with progress.phase("Replaying the archived changes"):
-        warning = replay.roll_forward(
-            path,
-            segments,
-            revision,
-            base.cluster_id,
-            leases=lambda _: ArchivedLeases.from_headers(headers),
-        )
-    _check_hash(path, base, revision, [hashed for each in headers for hashed in each.hashes])
+    try:
+        headers = [segment.read_header_at(each) for each in paths]
+        _check_space(path.parent, sum(header.size for header in headers))
+        with progress.phase("Replaying the archived changes"):
+            warning = replay.roll_forward(
+                path,
+                paths,
+                plan.revision,
+                plan.base.cluster_id,
+                leases=lambda _: ArchivedLeases.from_headers(headers),
+            )
+    except errors.ArchiveError as error:
+        pairs = zip(plan.segments, paths, strict=True)
+        culprit = next((each for each, file in pairs if _is_malformed(file)), plan.segments[0])
+        raise DamagedError(str(error), [culprit.name]) from error
+    _check_hash(path, plan, [hashed for each in headers for hashed in each.hashes])
     return warning
+
+
+def _is_malformed(path: pathlib.Path) -> bool:
+    try:
+        collections.deque(segment.read(path), maxlen=0)
+    except errors.ArchiveError:
+        return True
+    return False
 
 
 def _size(folder: pathlib.Path) -> int:
@@ -138,14 +156,11 @@ def _planned_segments(
 ) -> tuple[archive.Segment, ...]:
     """Return the same consecutive segments that were chosen when the restore was planned.
 
-    `digest` is the fingerprint of those segments, and `chosen` finds them among later uploads. A
-    plan by an earlier charm revision has no such list, so the choice is then repeated: from the
-    trusted segments only, from all, and without those of a reverted cluster's second history.
+    `digest` is the fingerprint of those segments, and `chosen` finds them among later uploads. If
+    a plan has no such list, the choice is repeated: from the trusted segments only, and from all.
     """
     planned = segment_list.decode(chosen, every) or ()
-    trusted = archive.trusted_segments(every, keys)
-    unforked = (archive.without_fork(trusted, each.cluster_id) for each in trusted[:1])
-    for candidates in itertools.chain((planned, trusted, every), unforked):
+    for candidates in (planned, archive.trusted_segments(every, keys), every):
         found = recovery_points.segment_chain(candidates, after, until)
         if archive.chain_digest(found) == digest:
             return found
@@ -209,25 +224,26 @@ def _check_space(folder: pathlib.Path, size: int) -> None:
         )
 
 
-def _check_hash(
-    path: pathlib.Path, base: Manifest, revision: int, hashes: list[responses.HashKV]
-) -> None:
+def _check_hash(path: pathlib.Path, plan: RebuildPlan, hashes: list[responses.HashKV]) -> None:
     """Compare the rebuilt data with the newest usable HashKV result in the archive, if any.
 
     HashKV covers the history since the last compaction. So a hash is unusable if the backup was
     compacted further than the member was when it computed the hash.
 
     Raises:
-        errors.ArchiveError: the hashes differ.
+        DamagedError: the hashes differ. It names the first segment after the last hash that fits.
     """
-    known = (h for h in hashes if base.revision < h.revision <= revision)
-    known = [h for h in known if max(h.compact_revision, 1) >= base.oldest_revision]
-    if not known:
-        return
-    nearest = max(known, key=lambda hashed: hashed.revision)
-    if not kv_hash.matches_hash(path, nearest.revision, nearest.compact_revision, nearest.hash):
-        raise errors.ArchiveError(
+    base = plan.base
+    usable = (h for h in hashes if max(h.compact_revision, 1) >= base.oldest_revision)
+    known = [h for h in usable if base.revision < h.revision <= plan.revision]
+    known.sort(key=lambda hashed: hashed.revision, reverse=True)
+    fitting = (
+        h for h in known if kv_hash.matches_hash(path, h.revision, h.compact_revision, h.hash)
+    )
+    sound = next((each.revision for each in fitting), base.revision)
+    if known and sound < known[0].revision:
+        raise DamagedError(
             "the data rebuilt from the archive does not match the hash that the cluster had at "
-            f"revision {nearest.revision}. Restore a plain backup or an earlier point in time "
-            "instead"
+            f"revision {known[0].revision}",
+            [next(each.name for each in plan.segments if each.last > sound)],
         )

@@ -491,12 +491,10 @@ def segment_chain(
         if found is None:
             start = bisect.bisect_left(by_end, needed, key=lambda s: s.last)
             found = next(by_end[i] for i in range(start, len(by_end)) if by_end[i].first <= needed)
-        while chain and chain[-1].last <= found.last:
-            chain.pop()
         chain.append(found)
         needed = found.first - 1
     chain.reverse()
-    enough = bisect.bisect_left(chain, until, key=lambda s: s.last) + 1
+    enough = next((n for n, each in enumerate(chain, 1) if each.last >= until), len(chain))
     return tuple(chain[:enough]) if until > after else ()
 
 

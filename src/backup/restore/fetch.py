@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import pathlib
 from typing import TYPE_CHECKING
@@ -11,6 +12,7 @@ import msgspec
 from backup.catalog import compression
 from backup.catalog.repository import Catalog
 from backup.pitr import archive, rebuild
+from backup.pitr.archive import DamagedError
 from backup.remote import error_map, rclone
 from backup.remote.error_map import RemoteError
 from backup.restore import peer_transfer
@@ -20,7 +22,7 @@ from etcd.offline import snapshot
 from machine import files
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Generator
 
     from backup.catalog.listing import Location
     from backup.catalog.manifest import Manifest
@@ -28,10 +30,6 @@ if TYPE_CHECKING:
 
 
 _FILE = "snapshot.db"
-
-
-class ReplayError(RemoteError):
-    """The archived changes cannot be replayed onto the backup."""
 
 
 class FileSource(msgspec.Struct, frozen=True):
@@ -111,29 +109,43 @@ def fetch(
         directory: the destination. It is created, and holds only the snapshot afterwards.
         remote: the root of the remote, for a `RemoteBackup` or a `PointInTime`.
         tls: this unit's peer certificate, its key and the peer CA, for a `SharedFile`.
-        other: the root of a second remote, for segments that `remote` lacks.
+        other: the root of a second remote, for objects that `remote` lacks or has damaged.
         keys: the application's signing keys, for a `PointInTime`.
         listed: see `rebuild.rebuild`.
 
     Raises:
-        RemoteError: the snapshot could not be fetched, or is not the expected one.
+        DamagedError: the backup, the local snapshot or a segment is damaged.
+        RemoteError: the snapshot could not be fetched for another reason.
     """
     try:
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         if isinstance(source, FileSource):
             return _fetch_file(source, directory)
         if isinstance(source, UnitSnapshot):
-            return _fetch_unit_snapshot(source, directory, tls)
+            with _naming_damage(source.id):
+                return _fetch_unit_snapshot(source, directory, tls)
         if isinstance(source, SharedFile):
             return _fetch_shared(source, directory, tls)
+        with _naming_damage(source.id):
+            fetched = _fetch_from_either(source, directory, remote, other)
         if isinstance(source, PointInTime):
-            return _fetch_point_in_time(source, directory, remote, other, keys, listed)
-        return _fetch_stored(source, directory, remote)
+            return _rebuild(source, fetched, remote, other, keys, listed)
+        return fetched
     except OSError as error:
         raise RemoteError(
             error_map.Kind.FULL,
             f"the snapshot cannot be written to {directory}: {error.strerror}",
         ) from error
+
+
+@contextlib.contextmanager
+def _naming_damage(backup_id: str) -> Generator[None]:
+    try:
+        yield
+    except RemoteError as error:
+        if error.kind is not error_map.Kind.CORRUPT:
+            raise
+        raise DamagedError(str(error), [backup_id]) from error
 
 
 def _fetch_file(source: FileSource, directory: pathlib.Path) -> Fetched:
@@ -192,6 +204,22 @@ def _fetch_unit_snapshot(
     return Fetched(target, found.size, found.sha256, trailer_checked=found.trailer_checked)
 
 
+def _fetch_from_either(
+    source: RemoteBackup,
+    directory: pathlib.Path,
+    remote: rclone.Remote | None,
+    other: rclone.Remote | None,
+) -> Fetched:
+    """Fetch a backup, or else its copy. Any error describes `remote`."""
+    try:
+        return _fetch_stored(source, directory, remote)
+    except RemoteError:
+        if other is not None:
+            with contextlib.suppress(RemoteError):
+                return _fetch_stored(source, directory, other)
+        raise
+
+
 def _fetch_stored(
     source: RemoteBackup, directory: pathlib.Path, remote: rclone.Remote | None
 ) -> Fetched:
@@ -237,34 +265,26 @@ def _is_downloaded(target: pathlib.Path, manifest: Manifest) -> bool:
     return compression.digest(target).sha256 == manifest.sha256
 
 
-def _fetch_point_in_time(
+def _rebuild(
     source: PointInTime,
-    directory: pathlib.Path,
+    fetched: Fetched,
     remote: rclone.Remote | None,
     other: rclone.Remote | None,
     keys: Keys | None,
     listed: tuple[archive.Segment, ...],
 ) -> Fetched:
-    fetched = _fetch_stored(source, directory, remote)
     assert remote and fetched.manifest  # noqa: S101
-    recorded = archive.Archive(remote, source.folder, other)
-    try:
-        enable = "authentication" in source.extra_state
-        warning = rebuild.rebuild(
-            fetched.path,
-            fetched.manifest,
-            source.revision,
-            source.segments,
-            recorded,
-            keys,
-            enable_auth=enable,
-            listed=listed,
-            chosen=source.segment_list,
-        )
-    except RemoteError as error:
-        if error.kind is not error_map.Kind.CORRUPT:
-            raise
-        raise ReplayError(error.kind, f"cannot replay the archived changes: {error}") from error
+    warning = rebuild.rebuild(
+        fetched.path,
+        fetched.manifest,
+        source.revision,
+        source.segments,
+        archive.Archive(remote, source.folder, other),
+        keys,
+        enable_auth="authentication" in source.extra_state,
+        listed=listed,
+        chosen=source.segment_list,
+    )
     found = compression.digest(fetched.path)
     return Fetched(fetched.path, found.size, found.sha256, fetched.manifest, warning=warning)
 

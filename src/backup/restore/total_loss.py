@@ -1,49 +1,25 @@
-"""Choose the source of an automatic recovery after all disks were lost."""
+"""The rules that an automatic recovery from total loss adds to `choice.Newest`."""
 
 from __future__ import annotations
-
-import itertools
-import pathlib
-import sys
-import tempfile
-from typing import TYPE_CHECKING
 
 from msgspec import structs
 
 from backup.catalog.listing import Listing
-from backup.catalog.signing import Keys
-from backup.pitr import archive, auth_history, recovery_points, segment_list
+from backup.pitr.choice import Newest
 from backup.remote import error_map
 from backup.remote.error_map import RemoteError
-from cluster.analysis import recovery_source
+from cluster.analysis import revision_bump
 from cluster.model.generation import Generation, RemoteBackup
 
-if TYPE_CHECKING:
-    from collections.abc import Sequence
 
+def wanted_since(restored: Generation | None) -> Newest:
+    """Return what a recovery may use, given the last confirmed restore from a backup.
 
-def with_changes(
-    detail: RemoteBackup,
-    recorded: Sequence[archive.Segment],
-    keys: Keys,
-) -> RemoteBackup:
-    """Return a restore source that replays the later archived changes onto a backup.
-
-    The changes end at the first gap or the first segment that this application did not sign. If
-    there are no such changes, return `detail` unchanged. `recorded` holds the segments of the
-    backup's cluster.
+    That is signed data only, and no backup from before the restore, which holds the data that the
+    operator replaced. A restore starts far above all earlier revisions, so a backup's revision
+    shows that. The generation in its manifest does not: it can be the previous one.
     """
-    found = recovery_points.segment_chain(recorded, detail.revision, sys.maxsize)
-    segments = tuple(itertools.takewhile(lambda segment: segment.is_authentic(keys), found))
-    if not segments:
-        return detail
-    last = segments[-1].last
-    return detail.to_point_in_time(
-        revision=last,
-        segments=archive.chain_digest(segments),
-        segment_list=segment_list.encode(segments, recorded),
-        first_revision=max(detail.first_revision, last),
-    )
+    return Newest(signed=True, not_before=revision_bump.highest_known(restored))
 
 
 def last_restore_source(record: Generation, listing: Listing, folder: str) -> RemoteBackup:
@@ -68,37 +44,6 @@ def last_restore_source(record: Generation, listing: Listing, folder: str) -> Re
     check_no_newer_backup(listing, detail.first_revision)
     high = max(detail.first_revision, listing.highest_revision)
     return structs.replace(detail, first_revision=high, previous_token="", previous_number=0)
-
-
-def auth_last_enabled(
-    listing: Listing, recorded: archive.Archive, restored: Generation | None
-) -> bool:
-    """Return whether the newest backup or segment shows authentication enabled.
-
-    Unverified backups and segments after a gap count too, although recovery does not use them.
-    Backups from before the last restore, `restored`, are ignored, because the operator may have
-    disabled authentication with that restore.
-
-    Raises:
-        RemoteError: the archive cannot be read.
-        errors.ArchiveError: a segment cannot be parsed.
-    """
-    ours = recovery_source.taken_since(listing.signed, restored)
-    if not ours:
-        return False
-    cluster_id = ours[0].cluster_id
-    newest = sorted(recorded.list_segments(cluster_id), key=lambda s: (s.last, s.ended))[-2:]
-    with tempfile.TemporaryDirectory() as folder:
-        headers = auth_history.read_headers(recorded, newest, pathlib.Path(folder))
-    return auth_history.last_enabled((m for m in ours if m.cluster_id == cluster_id), headers)
-
-
-def with_authentication(detail: RemoteBackup) -> RemoteBackup:
-    """Return a copy of a restore source that will be restored with authentication enabled."""
-    if auth_history.AUTHENTICATION in detail.extra_state:
-        return detail
-    extra_state = auth_history.with_authentication(detail.extra_state)
-    return detail.to_point_in_time(extra_state=extra_state)
 
 
 def check_no_newer_backup(listing: Listing, revision: int) -> None:

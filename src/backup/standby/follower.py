@@ -11,7 +11,6 @@ from backup import create, verify
 from backup.catalog.repository import Catalog
 from backup.pitr.archive import Archive
 from backup.restore import fetch
-from backup.standby import survey as surveys
 from backup.standby import updates
 from backup.standby.credentials import Primary
 from backup.standby.documents import Documents
@@ -24,8 +23,8 @@ if TYPE_CHECKING:
     import pathlib
 
     from backup.catalog.manifest import Manifest
+    from backup.pitr.recovery_points import RebuildPlan
     from backup.remote import rclone
-    from backup.standby.mirror import MirrorPoint
 
 
 class Follower:
@@ -78,12 +77,12 @@ class Follower:
                 Catalog(self._remote, folder, cache, self.primary.keys).read(), notice
             )
             found = structs.replace(found, order=self.documents.read_promotion())
-        if not (newest := surveys.newest_backups(found.listing)):
+        if (newest := found.newest_backup()) is None:
             return found
         archive = Archive(self._remote, folder)
         point = self.mirror.point()
         segments = (tracker or SegmentTracker()).poll(
-            archive, self.primary, newest[0].cluster_id, point.base if point else None
+            archive, self.primary, newest.cluster_id, point.base if point else None
         )
         return structs.replace(found, segments=segments)
 
@@ -124,10 +123,10 @@ class Follower:
             fetched.path.chmod(0o600)
             self.mirror.replace_backup(manifest, fetched.path)
 
-    def prove(self) -> MirrorPoint:
+    def prove(self) -> RebuildPlan:
         """Rebuild the newest state and start a temporary etcd on it. Return that state."""
         with create.work_directory(self._workdir) as folder:
-            point = self.mirror.build(folder / "snapshot.db")
+            point, _ = self.mirror.build(folder / "snapshot.db")
             expected = structs.replace(point.base, revision=point.revision)
             verify.verify_snapshot(folder / "snapshot.db", folder / "proof", expected)
         return point

@@ -8,18 +8,16 @@ from __future__ import annotations
 
 import contextlib
 import fcntl
-import sys
 from typing import TYPE_CHECKING
-
-import msgspec
-from msgspec import structs
 
 import errors
 from backup import keeper_files
 from backup.catalog import compression
+from backup.catalog.listing import Listing
 from backup.catalog.manifest import Manifest
-from backup.pitr import auth_history, lease_check, rebuild, recovery_points
-from backup.pitr.archive import Segment
+from backup.pitr import auth_history, choice, lease_check, lineage, rebuild
+from backup.pitr.archive import DamagedError, Segment
+from backup.pitr.recovery_points import RebuildPlan, RecoveryPoints
 from etcd.changelog import segment as segment_file
 from machine import files, state_file
 from machine.state_file import StateFile
@@ -28,7 +26,7 @@ if TYPE_CHECKING:
     import pathlib
     from collections.abc import Generator
 
-"""The mirror's name in the keeper's working directory."""
+_UNUSABLE = ".unusable"
 _CLOCK_MARGIN = 600.0  # seconds; a backup and a segment can come from different units
 
 _MANIFEST = StateFile(
@@ -49,34 +47,16 @@ def is_needed(segment: Segment, base: Manifest) -> bool:
     return (segment.last, segment.ended) >= (base.revision, base.taken_at - _CLOCK_MARGIN)
 
 
-class MirrorPoint(msgspec.Struct, frozen=True):
-    """The newest state that the mirror can rebuild.
-
-    Attributes:
-        base: the backup.
-        chain: the segments to replay onto it.
-        latest: the segments that end at `revision`, which includes those without changes.
-        lease_warning: in the result of `Mirror.build`, describes the keys with a guessed TTL.
-    """
-
-    base: Manifest
-    chain: tuple[Segment, ...] = ()
-    latest: tuple[Segment, ...] = ()
-    lease_warning: str = ""
-
-    @property
-    def revision(self) -> int:
-        """The last revision."""
-        return self.chain[-1].last if self.chain else self.base.revision
-
-    @property
-    def at(self) -> float:
-        """The Unix time up to which every write is included, by the primary's clock."""
-        return max((self.base.taken_at, *(each.ended for each in self.latest)))
+def complete_until(plan: RebuildPlan) -> float:
+    """Return the Unix time up to which a plan has every write, by the primary's clock."""
+    return max(plan.base.taken_at, plan.archived_until)
 
 
 class Mirror:
-    """The files `ID.db` and `ID.json` of a backup, and `CLUSTER/NAME.seg` of each segment."""
+    """The files `ID.db` and `ID.json` of a backup, and `CLUSTER/NAME.seg` of each segment.
+
+    An empty `CLUSTER/NAME.unusable` marks a segment that is intact, but cannot be replayed.
+    """
 
     def __init__(self, workdir: pathlib.Path) -> None:
         self.path = workdir / keeper_files.MIRROR_FOLDER
@@ -86,19 +66,18 @@ class Mirror:
         names = (f"{path.parent.name}/{path.name}" for path in self.path.glob("*/*.seg"))
         return [each for name in names if (each := Segment.parse(name))]
 
-    def point(self) -> MirrorPoint | None:
+    def point(self) -> RebuildPlan | None:
         """Return the newest state, or None if there is no backup yet."""
         found: list[Manifest] = []
-        for path in self.path.glob("*.json"):
+        for path in sorted(self.path.glob("*.json"), reverse=True):
             with contextlib.suppress(FileNotFoundError, ValueError):
                 found.append(_MANIFEST.at(path).load())
-        if not found:
-            return None
-        base = max(found, key=lambda each: (each.revision, each.id))
-        own = [each for each in self.segments() if each.cluster_id == base.cluster_id]
-        point = MirrorPoint(base, recovery_points.segment_chain(own, base.revision, sys.maxsize))
-        latest = sorted((s for s in own if s.last == point.revision), key=lambda s: s.ended)
-        return structs.replace(point, latest=tuple(latest))
+        listing = Listing(tuple(found), authentic=frozenset(each.id for each in found))
+        points = RecoveryPoints(listing, tuple(self.segments()))
+        return choice.find(points, choice.Newest(), self._list_unusable())
+
+    def _list_unusable(self) -> set[str]:
+        return {f"{p.parent.name}/{p.stem}.seg" for p in self.path.glob(f"*/*{_UNUSABLE}")}
 
     def add_segment(self, segment: Segment, checked: pathlib.Path) -> None:
         """Move a downloaded segment into the mirror."""
@@ -121,45 +100,49 @@ class Mirror:
             for each in self.segments():
                 if not is_needed(each, manifest):
                     (self.path / each.name).unlink()
+            for path in self.path.glob(f"*/*{_UNUSABLE}"):  # They may fit the new backup.
+                path.unlink()
 
-    def auth_state(self, point: MirrorPoint) -> tuple[bool, bool]:
+    def auth_state(self, point: RebuildPlan) -> tuple[bool, bool]:
         """Return whether authentication is on at a point, and whether users changed before it."""
-        headers = [segment_file.read_header_at(self.path / s.name) for s in point.latest[-2:]]
+        headers = [segment_file.read_header_at(self.path / s.name) for s in point.ending[-2:]]
         revisions = (reading.auth_revision for each in headers for reading in each.auth)
         changed = 0 < point.base.auth_revision < max(revisions, default=0)
         return auth_history.last_enabled([point.base], headers), changed
 
-    def check_leases(self, point: MirrorPoint) -> str:
+    def check_leases(self, point: RebuildPlan) -> str:
         """Return a warning about the keys whose TTL would be guessed at a point, or ""."""
-        plan = recovery_points.RebuildPlan(point.revision, point.base, point.chain)
-        paths = [self.path / each.name for each in point.chain]
+        paths = [self.path / each.name for each in point.segments]
         try:
             with self._lock(fcntl.LOCK_SH):
                 return lease_check.check_replay(
-                    plan, paths, lambda: self.path / f"{point.base.id}.db"
+                    point, paths, lambda: self.path / f"{point.base.id}.db"
                 )
         except lease_check.ERRORS as error:
             return lease_check.describe_failure(error)
 
-    def build(self, target: pathlib.Path) -> MirrorPoint:
-        """Write a snapshot of the newest state to `target`, and return that state.
+    def build(self, target: pathlib.Path) -> tuple[RebuildPlan, str]:
+        """Write a snapshot of the newest state to `target`.
+
+        Return that state, and a warning about the keys with a guessed TTL.
 
         Raises:
             errors.EtcdError: there is no backup, or a file is damaged. Such a file is deleted, so
                 that it is downloaded again.
+            DamagedError: some segments cannot be replayed. The next call leaves them out.
             RemoteError: the disk has too little space.
         """
         with self._lock(fcntl.LOCK_SH):
             if (point := self.point()) is None:
                 raise errors.DataError("this unit has no verified backup of the primary yet")
             base = point.base
-            paths = [self.path / each.name for each in point.chain]
+            paths = [self.path / each.name for each in point.segments]
             if problem := files.space_problem(self.path, base.size):
                 raise errors.TargetError(problem)
             target.unlink(missing_ok=True)
             copied = compression.copy(self.path / f"{base.id}.db", target, base.size)
             damaged = [
-                p for each, p in zip(point.chain, paths, strict=True) if not each.matches(p)
+                p for each, p in zip(point.segments, paths, strict=True) if not each.matches(p)
             ]
             damaged += [] if copied.sha256 == base.sha256 else [self.path / f"{base.id}.json"]
             for path in damaged:
@@ -168,8 +151,17 @@ class Mirror:
                 raise errors.DataError(
                     f"this unit's copy of {damaged[0].stem} was damaged, and is downloaded again"
                 )
-            warning = rebuild.roll_forward(target, base, point.revision, paths) if paths else ""
-        return structs.replace(point, lease_warning=warning)
+            return point, self._replay(target, point, paths) if paths else ""
+
+    def _replay(self, target: pathlib.Path, plan: RebuildPlan, paths: list[pathlib.Path]) -> str:
+        held = self.segments()
+        try:
+            lineage.check(plan, paths, held, self._list_unusable(), lambda s: self.path / s.name)
+            return rebuild.roll_forward(target, plan, paths)
+        except DamagedError as error:
+            for name in error.objects:
+                (self.path / name).with_suffix(_UNUSABLE).touch()
+            raise
 
     @contextlib.contextmanager
     def _lock(self, kind: int) -> Generator[None]:

@@ -6,7 +6,8 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from backup.pitr import auth_history
+from backup.pitr import auth_history, choice
+from backup.pitr.recovery_points import RebuildPlan, RecoveryPoints
 from cluster.modes import promotion
 
 if TYPE_CHECKING:
@@ -16,18 +17,7 @@ if TYPE_CHECKING:
     from backup.catalog.manifest import Manifest
     from backup.pitr.archive import Segment
     from backup.standby.documents import Notice
-    from backup.standby.mirror import MirrorPoint
     from cluster.model.role_record import Order, Promotion
-
-
-def newest_backups(listing: Listing) -> list[Manifest]:
-    """Return the signed, sound backups of the primary's current cluster, newest first.
-
-    Each restore starts far above all earlier revisions, so this needs no clock.
-    """
-    sound = (each for each in listing.signed if not each.doubt)
-    signed = sorted(sound, key=lambda each: (each.revision, each.id), reverse=True)
-    return [each for each in signed if each.cluster_id == signed[0].cluster_id]
 
 
 class PrimarySurvey(msgspec.Struct, frozen=True):
@@ -58,15 +48,25 @@ class PrimarySurvey(msgspec.Struct, frozen=True):
         """The Unix time of the primary's last write to the remote, by its own clock."""
         return max((self.listing.last_written, *(each.ended for each in self.segments)))
 
+    def newest_backup(
+        self, cluster_id: int | None = None, passed: Collection[str] = ()
+    ) -> Manifest | None:
+        """Return the primary's newest signed and sound backup, other than those in `passed`."""
+        wanted = choice.Newest(cluster_id, signed=True, replay=False)
+        plan = choice.find(RecoveryPoints(self.listing), wanted, passed)
+        return plan.base if plan else None
+
     def wanted_backup(
-        self, point: MirrorPoint | None, damaged: Collection[str], *, only_needed: bool = False
+        self, point: RebuildPlan | None, damaged: Collection[str], *, only_needed: bool = False
     ) -> Manifest | None:
         """Return the backup to download next, or None if the mirror has the best one.
 
         A backup is needed if it has writes or users that `point` lacks. Any other is worth the
         download once the primary has verified it, because it shortens the replay.
         """
-        for each in newest_backups(self.listing):
+        passed = set(damaged)
+        newest = self.newest_backup()
+        while newest and (each := self.newest_backup(newest.cluster_id, passed)):
             if point and (each.revision, each.id) <= (point.base.revision, point.base.id):
                 return None
             needed = (
@@ -74,14 +74,15 @@ class PrimarySurvey(msgspec.Struct, frozen=True):
                 or each.revision > point.revision
                 or auth_history.state_of(each) != auth_history.state_of(point.base)
             )
-            if each.id not in damaged and (needed or (each.verified_at and not only_needed)):
+            if needed or (each.verified_at and not only_needed):
                 return each
+            passed.add(each.id)
         return None
 
-    def shortfall(self, point: MirrorPoint) -> str:
+    def shortfall(self, point: RebuildPlan) -> str:
         """Return why `point` is not the newest state that the remote shows, or ""."""
         listing = self.listing
-        newest = next(iter(newest_backups(self.listing)), point.base)
+        newest = self.newest_backup() or point.base
         notice = self.notice
         if notice and notice.moved_to:
             return f"the primary now uses the folder {notice.moved_to}. Deploy a new standby"

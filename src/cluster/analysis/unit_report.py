@@ -111,7 +111,6 @@ def describe_unit(
         "peer_url": known.peer_url or me.peer_url,
         "client_url": known.client_url or me.client_url,
         "failure": failure,
-        "replay_failed": me.replay_failed and failure is not None,
         "member_id": etcd.local_id,
         "started": etcd.local_id is not None,
         "known_token": committed.token if committed else "",

@@ -114,7 +114,8 @@ class UnitSnapshot(SharedFile, frozen=True, kw_only=True):
     """A local snapshot on `unit`, which is cut back to `revision` if it has later revisions.
 
     That unit serves the compressed file when it sees the proposal. `url` is "" if no other unit
-    needs the file. The other fields are those of the snapshot's manifest.
+    needs the file. The leader cannot read another unit's file, so it sets `needs_keys` to `yes`
+    if the units must reject data without keys. The other fields are from the snapshot's manifest.
     """
 
     source: ClassVar[str] = "local"
@@ -122,6 +123,7 @@ class UnitSnapshot(SharedFile, frozen=True, kw_only=True):
     compression: str = ""
     stored_size: int = 0
     stored_sha256: str = ""
+    needs_keys: str = ""
 
 
 class RemoteBackup(Snapshot, frozen=True, kw_only=True):

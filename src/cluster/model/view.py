@@ -194,7 +194,6 @@ class Unit(msgspec.Struct, frozen=True):
             Only the old and new CAs of a rotation in progress are listed.
         fault: what is wrong with its running member.
         hung_restarts: how often its hung etcd was restarted within the last hour.
-        replay_failed: `failure` arose because archived changes could not be replayed.
         zone: its machine's availability zone, "" if it has none or has not published it.
         bundled: the releases that its charm includes; see `Releases`.
         takeover: the phase of a takeover that it has seen, and why it cannot join, if there is a
@@ -244,7 +243,6 @@ class Unit(msgspec.Struct, frozen=True):
     presented_cas: tuple[str, ...] = ()
     fault: Fault = Fault.NONE
     hung_restarts: int = 0
-    replay_failed: bool = False
     zone: str = ""
     bundled: tuple[str, ...] = ()
     takeover: Failure | None = None

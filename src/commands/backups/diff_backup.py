@@ -35,8 +35,12 @@ def diff_backup(
     if path:  # Comparing with a snapshot file needs no backup remote.
         return file_diff(host.client, host.root.path / "backup", path, prefix, count, save_to)
     backups = host.backups()
-    target = restore_target.choose(backups, revision, time)
-    with diff.read_target(backups, target, prefix) as then, backups.cluster.client() as now:
+    at = restore_target.parse_point(revision, time)
+    with (
+        diff.serve_point(backups, revision, at) as (past, target),
+        backups.cluster.client() as now,
+    ):
+        then = past.iter_prefix(prefix, target.plan.revision)
         outcome = _compare(then, now, prefix, count, save_to)
     source = "; ".join(filter(None, (f"backup {target.plan.description}", target.fallback)))
     return _diff_result(outcome, source, target.plan.revision, save_to)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from backup.admin import latest
+from backup.admin import restore_target
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -20,6 +20,6 @@ def pin_source(params: Mapping[str, Any], planned: Mapping[str, str]) -> dict[st
     exact = dict(params)
     if exact.get("backup-id"):
         exact["backup-id"] = planned["backup-id"]
-    if not latest.is_named(exact.get("time")) and exact.pop("time", ""):
+    if not restore_target.is_latest(exact.get("time")) and exact.pop("time", ""):
         exact["revision"] = int(planned["revision"])
     return exact

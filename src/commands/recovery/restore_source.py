@@ -9,12 +9,11 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 from msgspec import structs
 
-from backup.admin import latest
 from backup.local.store import ID_PREFIX
-from backup.pitr import choice
+from backup.restore import client_keys
 from cluster.model.generation import PointInTime, UnitSnapshot
 from commands.framework.action_base import ActionError, CharmInterface
-from commands.recovery import snapshot_checks
+from commands.recovery import source_checks
 from hook.backups.sources import RestoreSources
 from hook.lifecycle import install
 from hook.restore import local_file, propose, sharing, space_checks
@@ -34,7 +33,8 @@ _NO_HASH = (
     "without a write-ahead log, so it may lack its member's last writes. To include them, restore "
     "the member's whole data directory"
 )
-_NO_KEYS = "the snapshot holds no keys. Keys written with the etcd 2 API are never in a snapshot"
+_NO_KEYS = "the snapshot holds no keys"
+_NO_V2 = "Keys written with the etcd 2 API are never in a snapshot"
 
 
 class RestoreSource(msgspec.Struct, frozen=True):
@@ -84,63 +84,47 @@ def open_source(
         )
     allowed = params["allow-missing-hash"]
     with local_file.verified_file(node, str(path), allow_missing_hash=allowed) as file:
-        yield RestoreSource(
-            propose.file_detail(node, str(path), file.info),
-            _file_notes(file, params),
-            file.copy.path if file.copy.unpacked else None,
-            file,
-        )
+        notes = _file_notes(file, params)
+        if not client_keys.in_file(file.copy.path):
+            if source_checks.guards_keys(node, params):
+                raise source_checks.refuse_empty(node, params, str(path), _NO_V2)
+            notes = (*notes, f"{_NO_KEYS}. {_NO_V2}")
+        unpacked = file.copy.path if file.copy.unpacked else None
+        yield RestoreSource(propose.file_detail(node, str(path), file.info), notes, unpacked, file)
 
 
 def _stored_source(charm: CharmInterface, node: Node, params: Mapping[str, Any]) -> RestoreSource:
     """Return the backup or the point in time that the parameters name."""
     sources = RestoreSources(charm.build_backups(node))
-    cluster_name = params.get("cluster-name", "")
-    if params.get("backup-id"):
-        source = _backup_source(sources, params["backup-id"], cluster_name)
-    elif latest.is_named(params.get("time")):
-        detail, note, warnings = sources.select_latest(cluster_name)
-        source = RestoreSource(
-            detail, (note, sources.ownership_note(detail)), warnings=tuple(warnings)
-        )
-    else:
-        detail, note, warnings = sources.select_point_in_time(
-            params.get("revision", 0), params.get("time", ""), cluster_name
-        )
-        source = RestoreSource(
-            detail, (note, sources.ownership_note(detail)), warnings=tuple(warnings)
-        )
-    space_checks.check_quota(node, source.detail.size)
-    if isinstance(source.detail, UnitSnapshot):
-        chosen = choice.is_alias(params.get("backup-id") or params.get("time"))
-        return _check_local(node, source, source.detail, explicit=not chosen)
-    return source
-
-
-def _check_local(
-    node: Node, source: RestoreSource, detail: UnitSnapshot, *, explicit: bool
-) -> RestoreSource:
-    """Return a local snapshot's source, checked and with the URL at which it will be served."""
-    warnings = snapshot_checks.check_snapshot(node, detail, explicit=explicit)
-    unchecked = f"the file is on {detail.unit}, and is checked only when the restore prepares it"
-    return structs.replace(
-        source,
-        detail=structs.replace(detail, url=sharing.choose_share_url(node, detail.unit)),
-        notes=(*source.notes, "" if detail.unit == node.unit else unchecked),
-        warnings=(*warnings, *source.warnings),
+    guarded = source_checks.guards_keys(node, params)
+    backup_id = params.get("backup-id", "")
+    detail, target, warnings, is_empty = sources.select(
+        backup_id,
+        params.get("revision", 0),
+        params.get("time", ""),
+        params.get("cluster-name", ""),
+        check_keys=guarded,
     )
-
-
-def _backup_source(sources: RestoreSources, wanted: str, cluster_name: str) -> RestoreSource:
-    """Return a plain backup, with a note on the later revisions that it leaves out."""
-    detail, left_out = sources.select_backup(wanted, cluster_name)
-    later = left_out.revisions
-    notes = (
-        f"backup {detail.id}, taken at {backup_time(detail.id)}",
-        "" if later is None else f"{later} later revisions are left out",
+    if target.newer:
+        raise source_checks.refuse_older(node, params, target)
+    if is_empty and guarded:
+        raise source_checks.refuse_empty(node, params, target.plan.description)
+    space_checks.check_quota(node, detail.size)
+    taken = f"that backup was taken at {backup_time(detail.id)}" if backup_id else ""
+    notes = [
+        target.description,
+        taken,
         sources.ownership_note(detail),
-    )
-    return RestoreSource(detail, notes, warnings=left_out.warnings, left_out=later)
+        _NO_KEYS if is_empty else "",
+    ]
+    if isinstance(detail, UnitSnapshot):
+        if detail.unit != node.unit:
+            source_checks.check_unit_is_up(node, detail)
+            detail = structs.replace(detail, needs_keys="yes" if guarded else "")
+            notes.append(f"the file is on {detail.unit}, so it is checked only later")
+        detail = structs.replace(detail, url=sharing.choose_share_url(node, detail.unit))
+    left_out = target.later_revisions if backup_id else None
+    return RestoreSource(detail, tuple(notes), warnings=warnings, left_out=left_out)
 
 
 def _file_notes(file: VerifiedFile, params: Mapping[str, Any]) -> tuple[str, ...]:
@@ -152,8 +136,6 @@ def _file_notes(file: VerifiedFile, params: Mapping[str, Any]) -> tuple[str, ...
         notes.append(file.note)
     if not file.info.hashed:
         notes.append(_NO_HASH)
-    if file.info.revision <= 1:
-        notes.append(_NO_KEYS)
     return tuple(notes)
 
 

@@ -15,7 +15,7 @@ import errors
 from backup.catalog import listing, manifest
 from backup.pitr import auth_history
 from backup.remote.error_map import RemoteError
-from backup.standby import credentials
+from backup.standby import credentials, mirror
 from backup.standby import status as standby_status
 from backup.standby.follower import Follower
 from cluster.access.model import ROLE_PREFIX
@@ -37,7 +37,7 @@ from values import juju_run
 if TYPE_CHECKING:
     import pathlib
 
-    from backup.standby.mirror import MirrorPoint
+    from backup.pitr.recovery_points import RebuildPlan
     from backup.standby.survey import PrimarySurvey
     from cluster.model.generation import Generation
     from hook.context.unit import Node
@@ -69,7 +69,7 @@ class _Preview(msgspec.Struct, frozen=True):
         order: the order on the remote, if any.
     """
 
-    point: MirrorPoint
+    point: RebuildPlan
     highest_revision: int
     obstacles: list[str]
     warnings: list[str]
@@ -98,7 +98,8 @@ def _promote(host: ActionHost, confirm: bool, force: bool, rehearsal: bool) -> d
                 f"Not promoted: {'; '.join(preview.obstacles)}. Nothing was changed. {_OVERRIDE}"
             )
         path = follower.mirror.path / "promoted.snapshot"
-        preview = structs.replace(preview, point=follower.mirror.build(path))
+        built, guessed_ttls = follower.mirror.build(path)
+        preview = structs.replace(preview, point=built, warnings=[*preview.warnings, guessed_ttls])
         proposal = _build_proposal(node, follower, preview, path)
         sharing.start_share(node, proposal)
         exports.adopt(node, export, _charm_users(path))
@@ -216,7 +217,7 @@ def _test_fencing(follower: Follower) -> str:
 
 def _describe(preview: _Preview) -> dict[str, Any]:
     point = preview.point
-    at = manifest.format_time(preview.point.at)
+    at = manifest.format_time(mirror.complete_until(point))
     results = {
         "backup-id": point.base.id,
         "revision": str(point.revision),
@@ -224,7 +225,7 @@ def _describe(preview: _Preview) -> dict[str, Any]:
         "lost": f"any write that the primary accepted after {at}",
         "obstacles": "\n".join(preview.obstacles) or "none",
     }
-    warning = "\n".join(filter(None, (*preview.warnings, point.lease_warning)))
+    warning = "\n".join(filter(None, preview.warnings))
     return results | ({"warning": warning} if warning else {})
 
 

@@ -3,38 +3,52 @@
 from __future__ import annotations
 
 import logging
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec import structs
 
 import errors
 from backup import secondary
-from backup.admin import latest, operations, restore_target
-from backup.catalog.repository import Catalog
+from backup.admin import operations, restore_target
+from backup.admin.chooser import Chooser, open_chooser
 from backup.continuity import assessment
-from backup.pitr import archive, auth_history, choice
+from backup.pitr import archive, auth_history, choice, segment_list
 from backup.remote.error_map import RemoteError
 from backup.restore import fetch, total_loss
-from cluster.analysis import recovery_source
 from cluster.model import versions
 from cluster.model.generation import RemoteBackup
 from etcd.release import install
 from etcd.server import service
-from hook.backups import snapshot_lists
+from hook.backups import damage_reports, snapshot_lists
 from hook.backups.manager import AUTH_KEY, Backups
 from hook.lifecycle import installed_releases
 from values import juju_run
 
 if TYPE_CHECKING:
-    from backup.catalog.listing import Listing
+    from backup.admin.restore_target import RestoreTarget
     from backup.catalog.manifest import Manifest
     from backup.continuity.assessment import Assessment
-    from cluster.model.generation import PointInTime, UnitSnapshot
+    from cluster.model.generation import UnitSnapshot
 
 
 log = logging.getLogger(__name__)
 
 _START_EMPTY = ". To start a new, empty cluster instead, set cluster-name to an unused name"
+
+
+class Selection(NamedTuple):
+    """Stored data that is to be restored.
+
+    Attributes:
+        detail: the record from which the units restore it.
+        warnings: messages for the operator.
+        is_empty: it is known to have no client's key.
+    """
+
+    detail: RemoteBackup | UnitSnapshot
+    target: RestoreTarget
+    warnings: tuple[str, ...]
+    is_empty: bool
 
 
 class RestoreSources:
@@ -45,52 +59,37 @@ class RestoreSources:
         self._backups = backups
         self._folder = backups.folder
 
-    def select_backup(
-        self, wanted: str, cluster_name: str = ""
-    ) -> tuple[RemoteBackup | UnitSnapshot, latest.LeftOut]:
-        """Return the description from which the units restore a backup, and what it leaves out.
+    def select(
+        self,
+        backup_id: str = "",
+        revision: int = 0,
+        time: str = "",
+        cluster_name: str = "",
+        *,
+        check_keys: bool = False,
+    ) -> Selection:
+        """Return the data that the parameters of `restore` name.
 
-        Args:
-            wanted: a backup ID, part of one, `latest` or `proven`.
-            cluster_name: another cluster's folder, or "" for this application's.
+        `check_keys` also finds out whether it is empty, which may download a backup.
         """
+
+        def attempt() -> Selection:
+            if backup_id:
+                target = chooser.backup(backup_id)
+            elif restore_target.is_latest(time):
+                target = chooser.newest()
+            else:
+                target = chooser.point(revision, restore_target.parse_point(revision, time))
+            self._check_readable(target.plan.base)
+            empty = (check_keys or bool(target.found.listing.local)) and chooser.is_empty(target)
+            leases = chooser.check_leases(target)
+            detail = self._build_detail(target, leases.segment_list, cluster_name)
+            warnings = tuple(filter(None, (leases.warning, *target.warnings)))
+            return Selection(detail, target, warnings, empty)
+
         backups = self._backups.build_operations()
-        found, manifest = backups.find(wanted, cluster_name)
-        self._check_readable(manifest)
-        explicit = not choice.is_alias(wanted)
-        left_out = latest.find_left_out(backups, found, manifest, cluster_name, explicit=explicit)
-        if location := found.listing.local.get(manifest.id):
-            return fetch.local_source_of(location, manifest), left_out
-        return self._detail(found.listing, manifest, cluster_name), left_out
-
-    def select_latest(
-        self, cluster_name: str = ""
-    ) -> tuple[RemoteBackup | UnitSnapshot, str, list[str]]:
-        """Return the record of everything that can be recovered, a description, and warnings."""
-        found = latest.choose(self._backups.build_operations(), cluster_name)
-        detail, warnings = self._point_detail(found, cluster_name)
-        if not cluster_name and self._node.peers.state().get(AUTH_KEY):
-            extra_state = auth_history.with_authentication(detail.extra_state)
-            detail = structs.replace(detail, extra_state=extra_state)
-        return detail, latest.describe(found), [*warnings, *found.warnings]
-
-    def select_point_in_time(
-        self, revision: int, named: str, cluster_name: str = ""
-    ) -> tuple[PointInTime | UnitSnapshot, str, list[str]]:
-        """Choose a point in time to restore.
-
-        Return the record that names the data to restore, a description, and warnings.
-
-        Args:
-            revision: the revision to restore, as in `backup.admin.restore_target`.
-            named: the time to restore, or the label of a pinned backup. See `restore_target`.
-            cluster_name: another cluster's folder, or "" for this application's.
-        """
-        found = restore_target.choose(
-            self._backups.build_operations(), revision, named, cluster_name
-        )
-        detail, warnings = self._point_detail(found, cluster_name)
-        return detail, found.description, warnings
+        with open_chooser(backups, cluster_name, damage_reports.read(self._node)) as chooser:
+            return chooser.until_intact(attempt)
 
     def ownership_note(self, detail: RemoteBackup | UnitSnapshot) -> str:
         """Return why restoring this backup will not give this application its folder, or ""."""
@@ -153,8 +152,8 @@ class RestoreSources:
             return None, ""
         if settings.recover_total_loss and listing.newest_verified is not None:
             try:
-                return self._keep_auth(listing, self._latest_source(found)), ""
-            except (RemoteError, errors.ArchiveError) as error:
+                return self._choose_recovery(found), ""
+            except (errors.BackupError, RemoteError, errors.ArchiveError) as error:
                 return None, (
                     f"the newest data in the backup folder {self._folder} cannot be determined: "
                     f"{error}. To see what is left, run {preview}"
@@ -173,87 +172,67 @@ class RestoreSources:
             awaited=installed_releases.describe_awaited(self._node),
         )
 
-    def _point_detail(
-        self, found: restore_target.RestoreTarget, cluster_name: str
-    ) -> tuple[PointInTime | UnitSnapshot, list[str]]:
-        manifest = found.plan.base
-        listing = found.found.listing
-        self._check_readable(manifest)
-        leases = restore_target.check_leases(self._backups.build_operations(), found, cluster_name)
-        warnings = [leases.warning] if leases.warning else []
-        if location := listing.local.get(manifest.id):
-            return fetch.local_source_of(location, manifest, found.plan.revision), warnings
-        detail = self._detail(listing, manifest, cluster_name).to_point_in_time(
-            revision=found.plan.revision,
-            segments=archive.chain_digest(found.plan.segments),
-            segment_list=leases.segment_list,
-            authentic="yes" if found.authentic(self._backups.keys) else "no",
-        )
-        if found.auth.enabled:
-            extra_state = auth_history.with_authentication(detail.extra_state)
-            detail = structs.replace(detail, extra_state=extra_state)
-        return detail, warnings
+    def _choose_recovery(self, found: Assessment) -> RemoteBackup:
+        """Return what `time=latest` would restore of the signed data since the last restore."""
+        node = self._node
+        backups = self._backups.build_operations()
+        signed = [s for s in backups.archive().list_segments() if s.is_authentic(backups.keys)]
+        points = found.with_segments(signed).points
+        restored = node.peers.restored()
+        wanted = total_loss.wanted_since(restored)
+        damaged = damage_reports.read(node)
+        if restored and choice.find(points, wanted, damaged) is None:
+            detail = total_loss.last_restore_source(restored, found.listing, self._folder)
+        else:
+            # Every hook asks again until the recovery starts. The segments stay for those hooks,
+            # and for this unit's part of the recovery.
+            target = Chooser(backups, node.download_dir, damaged=damaged).newest_among(
+                points, wanted
+            )
+            plan = target.plan
+            total_loss.check_no_newer_backup(found.listing, plan.revision)
+            listed = points.timelines.get(plan.base.cluster_id, ())
+            detail = self._build_remote_detail(target, segment_list.encode(plan.segments, listed))
+        return _with_authentication(detail) if node.peers.state().get(AUTH_KEY) else detail
 
-    def _latest_source(self, found: Assessment) -> RemoteBackup:
-        """Return the backup to recover from, plus the changes that were archived after it."""
-        peers = self._node.peers
-        # A replay that has failed would fail on every retry, so recover the backup alone.
-        if not any(unit.failure and unit.replay_failed for unit in peers.units()):
-            found = found.with_segments(self._archive().list_segments())
-        restored = peers.restored()
-        listing = found.listing
-        sound = [each for each in listing.signed if not listing.doubt(each)]
-        base = recovery_source.choose(sound, peers.generation(), restored)
-        if base is None:
-            assert restored is not None  # noqa: S101 - only a restore excludes every backup
-            return total_loss.last_restore_source(restored, listing, self._folder)
-        segments = found.points.timelines.get(base.cluster_id, [])
-        detail = total_loss.with_changes(self._detail(listing, base), segments, self._backups.keys)
-        total_loss.check_no_newer_backup(listing, detail.revision)
-        return detail
+    def _build_detail(
+        self, target: RestoreTarget, segments: str, cluster_name: str
+    ) -> RemoteBackup | UnitSnapshot:
+        plan = target.plan
+        if location := target.found.listing.local.get(plan.base.id):
+            return fetch.local_source_of(location, plan.base, plan.revision)
+        return self._build_remote_detail(target, segments, cluster_name)
 
-    def _keep_auth(self, listing: Listing, detail: RemoteBackup) -> RemoteBackup:
-        """Return `detail`, marked to turn authentication on if the lost cluster had it on."""
-        peers = self._node.peers
-        recorded = self._archive()
-        if peers.state().get(AUTH_KEY) or total_loss.auth_last_enabled(
-            listing, recorded, peers.restored()
-        ):
-            return total_loss.with_authentication(detail)
-        return detail
-
-    def _detail(
-        self, listing: Listing, manifest: Manifest, cluster_name: str = ""
+    def _build_remote_detail(
+        self, target: RestoreTarget, segments: str, cluster_name: str = ""
     ) -> RemoteBackup:
+        """Return the record of a target. `segments` is a result of `segment_list.encode`."""
+        plan = target.plan
+        listing = target.found.listing
         # When restoring from another cluster's folder, also count the revisions in this
         # application's own backups, because its clients may have seen any of them.
-        high = max(listing.highest_revision, self.highest_revision() if cluster_name else 0)
-        return structs.replace(
-            fetch.source_of(operations.resolve_folder(self._folder, cluster_name), manifest),
-            revision=manifest.revision,
-            extra_state=manifest.extra_state,
-            first_revision=high,
-            cluster=f"{manifest.cluster_id:x}",
-            authentic="yes" if manifest.id in listing.authentic else "no",
+        own = self.highest_revision() if cluster_name else 0
+        detail = structs.replace(
+            fetch.source_of(operations.resolve_folder(self._folder, cluster_name), plan.base),
+            revision=plan.revision,
+            extra_state=plan.base.extra_state,
+            first_revision=max(listing.highest_revision, own, plan.revision),
+            cluster=f"{plan.base.cluster_id:x}",
+            authentic="yes" if target.authentic(self._backups.keys) else "no",
             owner_wrote_at=0 if listing.primary_error else listing.last_written,
         )
-
-    def _archive(self) -> archive.Archive:
-        return archive.Archive(
-            self._backups.remote(),
-            self._folder,
-            self._backups.secondary_remote(),
-            self._backups.keys,
-        )
+        if plan.revision != plan.base.revision:
+            digest = archive.chain_digest(plan.segments)
+            detail = detail.to_point_in_time(segments=digest, segment_list=segments)
+        return _with_authentication(detail) if target.auth.enabled else detail
 
     def _assess(self) -> Assessment:
-        """List both remotes, without their archives."""
-        first = Catalog(self._backups.remote(), self._folder, keys=self._backups.keys)
-        copy = self._backups.secondary_remote()
-        listing = secondary.read(
-            first, copy and Catalog(copy, self._folder, keys=self._backups.keys)
-        )
-        return assessment.assess(assessment.Stored(self._folder, listing), self._backups.claimant)
+        return self._backups.build_operations().assess()
+
+
+def _with_authentication(detail: RemoteBackup) -> RemoteBackup:
+    extra_state = auth_history.with_authentication(detail.extra_state)
+    return structs.replace(detail, extra_state=extra_state)
 
 
 def _check_version(

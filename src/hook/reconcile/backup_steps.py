@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import errors
 from cluster.model import steps
-from hook.backups import archive_tail, last_backup
+from hook.backups import archive_tail, damage_reports, last_backup
 from hook.reconcile import observe
 from hook.restore import prepare, space_checks
 
@@ -59,6 +59,7 @@ def _clean_up_after_restore(node: Node, step: steps.Finish) -> None:
         elif record.keep:
             node.root.move_retained(kept, pathlib.Path(record.keep))
     shutil.rmtree(node.download_dir, ignore_errors=True)
+    damage_reports.clear(node)
     observe.FINISHED_FILE.inside(node.root.current).write(record.number)
 
 

@@ -155,8 +155,7 @@ class Reconciler:
             if isinstance(step, _STARTS) and isinstance(error, (StartError, OSError)):
                 self._start_failure = reason
             elif token := loop.token_being_started(step):
-                replay = isinstance(error, errors.ReplayFailedError)
-                node.state.update_me(failure=Failure(token, reason), replay_failed=replay)
+                node.state.update_me(failure=Failure(token, reason))
             return reason or type(error).__name__
         if repair := repairs.from_step(view, step):
             repair_log.update(node, repair)

@@ -333,7 +333,7 @@ class Executor:
 
     @do.register
     def _publish_failure(self, step: steps.Fail) -> None:
-        self._node.state.update_me(failure=Failure(step.token, step.reason), replay_failed=False)
+        self._node.state.update_me(failure=Failure(step.token, step.reason))
 
     @do.register
     def _schedule_reconcile(self, step: steps.ScheduleReconcile) -> None:

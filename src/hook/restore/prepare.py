@@ -13,8 +13,9 @@ from msgspec import structs
 
 import errors
 from backup import keeper_files
+from backup.pitr.archive import DamagedError
 from backup.remote.error_map import RemoteError
-from backup.restore import fetch
+from backup.restore import client_keys, fetch
 from cluster.analysis import revision_bump
 from cluster.model import generation
 from cluster.model.generation import (
@@ -30,6 +31,7 @@ from cluster.model.generation import (
 from etcd.changelog import auth
 from etcd.datadir.stamp import Stamp
 from etcd.offline import in_place, salvage, snapshot
+from hook.backups import damage_reports
 from hook.lifecycle import installed_releases
 from hook.restore import local_file, sharing, space_checks
 
@@ -97,6 +99,11 @@ def _open_snapshot(
             sharing.await_snapshot(node, proposal, detail)
         space_checks.check_free_space(node, detail.size, detail.revision)
         path = _fetch(node, detail, directory, backups)
+        needs_keys = isinstance(detail, UnitSnapshot) and detail.needs_keys
+        if needs_keys and not client_keys.in_file(path):
+            raise errors.DataError(
+                "the snapshot holds no keys. To empty the cluster, give allow-empty=true"
+            )
         snapshot.check_version(
             path,
             empty=installed_releases.no_unit_has_data(node),
@@ -108,8 +115,9 @@ def _open_snapshot(
         if _has_current_data(node):
             space_checks.check_quota(node, snapshot.database_size(path))
         yield path, bump
-    except fetch.ReplayError as error:
-        raise errors.ReplayFailedError(str(error)) from error
+    except DamagedError as error:
+        damage_reports.add(node, error.objects)
+        raise errors.EtcdError(f"{error}. The next attempt leaves it out") from error
     except (RemoteError, errors.BackupError) as error:
         raise errors.EtcdError(str(error)) from error
     finally:

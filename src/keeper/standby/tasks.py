@@ -17,7 +17,7 @@ from msgspec import structs
 import errors
 from backup import keeper_files, verify
 from backup.remote.error_map import RemoteError
-from backup.standby import credentials
+from backup.standby import credentials, mirror
 from backup.standby import status as standby_status
 from backup.standby import status as statuses
 from backup.standby.follower import Follower
@@ -117,7 +117,7 @@ class StandbyTasks:
             interval=primary.interval,
             backup=point.base.id if point else "",
             revision=point.revision if point else 0,
-            restorable_at=point.at if point else 0.0,
+            restorable_at=mirror.complete_until(point) if point else 0.0,
             primary_seen_at=time.time() if wrote else self.status.primary_seen_at,
             remote_error="",
             shortfall=rival or (before and shortfall),

@@ -14,7 +14,7 @@ import errors
 from cluster.model.generation import UNIT_NAME, Generation, detail_from_json, detail_to_json
 from cluster.model.role_record import RoleRecord
 from cluster.model.upgrade_record import Upgrade
-from cluster.model.view import Failure, RestartLock, Unit
+from cluster.model.view import RestartLock, Unit
 from machine import codec, untrusted
 from machine.untrusted import InputError
 
@@ -22,11 +22,6 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
 MAX_GOAL_STATE_BYTES = 4 << 20  # enough for about ten thousand units
-_REPLAY_FAILED = "that moment cannot be made"
-"""Marks a failed point-in-time replay in a unit's failure reason.
-
-Earlier charm revisions lack the field `replay_failed`, and write and search for this text instead.
-"""
 
 
 class PeerError(errors.Error):
@@ -54,13 +49,7 @@ def decode_strings(text: str, where: str) -> dict[str, str]:
 
 def encode_unit(unit: Unit) -> str:
     """Return a unit's state for its databag, without the fields that have their default."""
-    if unit.failure and unit.replay_failed:
-        unit = _with_reason(unit, unit.failure, f"{_REPLAY_FAILED}: {unit.failure.reason}")
     return _UNIT.to_json(unit)
-
-
-def _with_reason(unit: Unit, failure: Failure, reason: str) -> Unit:
-    return structs.replace(unit, failure=Failure(failure.of, reason), replay_failed=True)
 
 
 def decode_unit(name: str, bag: Mapping[str, str]) -> Unit:
@@ -83,10 +72,7 @@ def decode_unit(name: str, bag: Mapping[str, str]) -> Unit:
 @functools.lru_cache
 def _read_unit(name: str, text: str) -> Unit:
     """Parse a unit's state. This is cached because a hook reads every unit many times."""
-    unit = _UNIT.read_json(text, _MAX_UNIT_LENGTH, depth=4, name=name)
-    if (failure := unit.failure) and _REPLAY_FAILED in failure.reason:
-        return _with_reason(unit, failure, failure.reason.removeprefix(f"{_REPLAY_FAILED}: "))
-    return unit
+    return _UNIT.read_json(text, _MAX_UNIT_LENGTH, depth=4, name=name)
 
 
 def encode_generation(record: Generation) -> str:

@@ -38,7 +38,7 @@ from keeper.archiver.start import Base
 from keeper.backups import verifier
 from keeper.backups.archive_pruner import ArchivePruner
 from keeper.backups.archiver_supervisor import ArchiverSupervisor
-from support import fake_host, keeper_config, waiting
+from support import fake_host, keeper_config, targets, waiting
 from support.any_record import replace
 
 pytestmark = pytest.mark.slow
@@ -224,7 +224,7 @@ def test_truncating_and_rolling_forward_restore_the_same_data(
     assert plan.segments and scene.restored(plan) == expected
     assert scene.restored(RebuildPlan(revision, later)) == expected
     named = datetime.datetime.fromtimestamp(at, datetime.timezone.utc).isoformat()
-    found = restore_target.choose(scene.own, 0, named)
+    found = targets.choose(scene.own, 0, named)
     assert abs(known[found.plan.revision][1] - at) <= found.uncertainty < 60
     assert found.later_revisions == later.revision - found.plan.revision
     middle, changes = restore_target.preview(scene.own, revision, "", 3)
@@ -329,7 +329,7 @@ def test_restored_data_has_user_only_from_its_creation_on(scene, tmp_path):
     unit.until(lambda s: s.stored >= added)
     scene.back_up()
     for revision, users in ((without, []), (added - 1, [b"somebody"])):
-        plan = restore_target.choose(scene.own, revision, "").plan
+        plan = targets.choose(scene.own, revision, "").plan
         assert plan.revision == revision
         fetched = fetch.fetch(source_for(plan), tmp_path / f"{revision}", scene.own.remote)
         with bbolt.File(fetched.path) as file:

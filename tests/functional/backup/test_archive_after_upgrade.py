@@ -31,9 +31,7 @@ def test_point_in_time_is_restored(minor: str, tmp_path, authority, s3, monkeypa
 
         minors.install(monkeypatch, minors.BUILD / "etcd-bundled")
         assert verifier.verify_backup(site.config, site.catalog, base).verified_at
-        rebuilt = site.snapshot_of(
-            RestoreSources(site.backups).select_point_in_time(revision, "")[0]
-        )
+        rebuilt = site.snapshot_of(RestoreSources(site.backups).select(revision=revision).detail)
         with verify.serve_snapshot(rebuilt, tmp_path / "served") as client:
             found = client.get("key")
             assert found and found.value == b"in the archive"

@@ -66,9 +66,9 @@ def test_restore_to_revision_keeps_auth_enabled(site):
     revision = site.online.put("/secret", "x")
     site.wait_archived(revision)
 
-    explicit, *_ = RestoreSources(site.backups).select_point_in_time(revision, "")
+    explicit = RestoreSources(site.backups).select(revision=revision).detail
     automatic, _ = RestoreSources(site.backups).find_recovery_source()
-    latest, _, _ = RestoreSources(site.backups).select_latest()
+    latest = RestoreSources(site.backups).select(time="latest").detail
 
     for detail in (explicit, automatic, latest):
         assert detail.revision == revision
@@ -132,7 +132,7 @@ def test_restore_includes_user_deleted_after_the_recovery_point(site):
     site.wait_archived(later)
     site.back_up()
 
-    detail, *_ = RestoreSources(site.backups).select_point_in_time(revision, "")
+    detail = RestoreSources(site.backups).select(revision=revision).detail
 
     assert stored_auth(site.snapshot_of(detail)) == (False, [b"alice"])
 
@@ -146,4 +146,4 @@ def test_error_for_time_after_archive_end_names_last_revision(site):
     time.sleep(1.0)
 
     with pytest.raises(errors.BackupError, match=f"pass revision {last} "):
-        RestoreSources(site.backups).select_point_in_time(0, "0s")
+        RestoreSources(site.backups).select(time="0s")

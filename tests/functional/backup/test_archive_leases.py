@@ -63,12 +63,8 @@ def count_ttls(snapshot) -> dict[int, int]:
 
 def restore(site, revision: int = 0) -> tuple[dict[int, int], str]:
     """Return how many leases a restore gives each TTL, and its warnings."""
-    backups = site.backups
-    detail, _, warnings = (
-        RestoreSources(backups).select_point_in_time(revision, "")
-        if revision
-        else RestoreSources(backups).select_latest()
-    )
+    when = "" if revision else "latest"
+    detail, _, warnings, _ = RestoreSources(site.backups).select(revision=revision, time=when)
     return count_ttls(site.snapshot_of(detail)), "".join(warnings)
 
 
@@ -78,8 +74,7 @@ def promote_standby(site, base) -> tuple[dict[int, int], str]:
     follower = followers.Follower(site.remote, primary, site.folder / "standby")
     follower.fetch_backup(base)
     preview = promote._preview(follower, fake_unit.Peers(), rehearsal=True)
-    built = replace(preview, point=follower.mirror.build(site.folder / "promoted"))
-    warning = promote._describe(built).get("warning", "")
+    _, warning = follower.mirror.build(site.folder / "promoted")
     assert follower.mirror.check_leases(preview.point) == warning
     return count_ttls(site.folder / "promoted"), warning
 
@@ -178,8 +173,7 @@ def test_failed_count_is_a_warning(site):
     (stored,) = (site.folder / "disk").rglob(site.back_up().file)
     stored.write_bytes(bytes(stored.stat().st_size))
     assert (
-        "cannot be checked"
-        in RestoreSources(site.backups).select_point_in_time(revision, "")[2][0]
+        "cannot be checked" in RestoreSources(site.backups).select(revision=revision).warnings[0]
     )
 
 
@@ -196,7 +190,7 @@ def test_later_upload_does_not_change_a_planned_restore(site, method):
     def plan():
         if method == "total loss":
             return RestoreSources(site.backups).find_recovery_source()[0]
-        return RestoreSources(site.backups).select_point_in_time(revision, "")[0]
+        return RestoreSources(site.backups).select(revision=revision).detail
 
     first_unit = site.snapshot_of(planned := plan())
     for name, data in late.items():
@@ -216,7 +210,7 @@ def test_restore_planned_by_release_1_2_is_carried_out(site, method):
         site.online.revoke(lease)  # Only the archive then has its TTL.
         site.back_up()
         site.catalog.delete(base)
-    detail, _, _ = RestoreSources(site.backups).select_point_in_time(revision, "")
+    detail = RestoreSources(site.backups).select(revision=revision).detail
     assert bool(detail.segments) == (method == "replay")
     record = json.loads(
         schema.encode_generation(Generation(2, "t", Source.BACKUP, (), detail=detail))

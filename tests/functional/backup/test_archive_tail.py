@@ -82,7 +82,7 @@ def test_last_writes_of_replaced_cluster_can_be_restored(site):
 
     archive_tail.archive_tail(kept, site.folder / "keeper.json")
 
-    restored = site.snapshot_of(RestoreSources(site.backups).select_point_in_time(last, "")[0])
+    restored = site.snapshot_of(RestoreSources(site.backups).select(revision=last).detail)
     for name in (b"key", b"lease"):
         assert bucket(restored, name) == bucket(kept.path / "etcd/member/snap/db", name)
     segments = site.operations.recovery_points().segments
@@ -107,9 +107,7 @@ def test_last_writes_wait_in_outbox_while_remote_is_down(site, tmp_path):
     (tmp_path / "away").rename(tmp_path / "disk")
     site.archiving.upload_leftovers(site.config)
     archive_site.wait_until(lambda: not list(keeper_files.OUTBOX.glob("*/*.seg")))
-    assert site.snapshot_of(
-        RestoreSources(site.backups).select_point_in_time(last, "")[0]
-    ).exists()
+    assert site.snapshot_of(RestoreSources(site.backups).select(revision=last).detail).exists()
 
 
 @pytest.mark.slow

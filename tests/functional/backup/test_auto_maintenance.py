@@ -354,10 +354,8 @@ def test_compaction_waits_for_the_archive(tmp_path, authority, local, monkeypatc
         assert not site.online.has_revision(base.revision)
         assert site.wait_for(lambda status: status.stored >= last).gap == ""
         assert not keeper.maintainer.report.unarchived_at
-        _, description, _ = RestoreSources(site.backups).select_point_in_time(
-            base.revision + 3, ""
-        )
-        assert str(base.revision + 3) in description
+        selected = RestoreSources(site.backups).select(revision=base.revision + 3)
+        assert selected.detail.revision == base.revision + 3
 
 
 @pytest.mark.slow

@@ -13,7 +13,7 @@ from single_backup import reach as reach_etcd
 
 import errors
 from backup import schedule
-from backup.admin import diff, operations, restore_target
+from backup.admin import diff, operations
 from backup.catalog.repository import Catalog
 from backup.remote import rclone, selection
 from backup.remote.selection import Choice
@@ -145,7 +145,7 @@ def test_archive_on_secondary_remote_is_used_when_primary_is_lost(
     folder = s3.child("here")
     folder.delete_all([entry.name for entry in folder.list()])
     for asked in (own, replace(own, remote=silent)):
-        moment = restore_target.choose(asked, revision, "")
-        assert moment.plan.segments and moment.later_revisions >= 1
-        with diff.read_target(asked, moment, "/key") as then:
+        with diff.serve_point(asked, revision, None) as (past, moment):
+            assert moment.plan.segments and moment.later_revisions >= 1
+            then = past.iter_prefix("/key", revision)
             assert [(k.value, k.mod_revision) for k in then] == [(b"wanted" * 100, revision)]

@@ -105,7 +105,7 @@ def test_recovery_ignores_unsigned_backups(ready, tmp_path, monkeypatch, keys):
     assert "none verified" in held and "restore time=latest" in held
     monkeypatch.setattr(service, "version", lambda: (3, 5, 16))
     node = fake_unit.create(tmp_path, PEERS)
-    by_hand, _ = RestoreSources(Backups(node, ready, "old")).select_backup("proven")
+    by_hand = RestoreSources(Backups(node, ready, "old")).select("proven").detail
     assert (by_hand.id, by_hand.authentic) == (made.id, "no")
 
 
@@ -118,7 +118,7 @@ def test_highest_revision_covers_all_backups(ready, tmp_path, monkeypatch):
     monkeypatch.setattr(service, "version", lambda: (3, 5, 16))
     node = fake_unit.create(tmp_path, PEERS)
     own = Backups(node, ready, "own")
-    detail, _ = RestoreSources(own).select_backup(old.id, "old")
+    detail = RestoreSources(own).select(old.id, cluster_name="old").detail
     assert detail.first_revision == 9500, (
         "the first revision must be above all revisions that this application's clients have seen"
     )
@@ -228,6 +228,6 @@ def test_backup_of_a_newer_etcd_is_rejected(ready, tmp_path, monkeypatch):
     node = fake_unit.create(tmp_path, PEERS, settings=wanted)
     asked = Backups(node, ready, "old")
     with pytest.raises(errors.BackupError, match=r"from etcd 3\.5\.16, but 3\.4\.23 is installed"):
-        RestoreSources(asked).select_backup("latest")
+        RestoreSources(asked).select("latest")
     monkeypatch.setattr(service, "version", lambda: (3, 5, 0))
-    assert RestoreSources(asked).select_backup("latest")[0].id == made.id
+    assert RestoreSources(asked).select("latest").detail.id == made.id

@@ -109,7 +109,7 @@ def test_example_backs_up_verifies_archives_and_restores(
         site.start_archiver(backup)
         revision = site.online.put("/archived", "later")
         site.wait_archived(revision)
-        path = site.snapshot_of(RestoreSources(site.backups).select_point_in_time(revision, "")[0])
+        path = site.snapshot_of(RestoreSources(site.backups).select(revision=revision).detail)
     with diff.read_file(path, tmp_path / "restored", "/") as (_, restored):
         assert {each.key: each.value for each in restored} == values | {b"/archived": b"later"}
     remote.delete_all([each.name for each in remote.list()])

@@ -242,22 +242,37 @@ def test_latest_is_local_only_without_a_remote(leader, selector, remote):
 
 
 @pytest.mark.parametrize("serving", [True, False])
-@pytest.mark.parametrize("selector", ["backup-id", "time"])
+@pytest.mark.parametrize("selector", ["backup-id", "time", "ID", "path"])
 @pytest.mark.parametrize("name", ["new", "emptied"])
-def test_latest_never_empties_the_cluster(leader, name, selector, serving):
+def test_cluster_is_emptied_only_on_request(leader, name, selector, serving):
     snapshot = leader.give(name)
+    named = {"ID": {"backup-id": snapshot.id}, "path": {"path": str(snapshot.path)}}
+    params = {**named.get(selector, {selector: "latest"}), "dry-run": False}
     leader.node.online = leader.node.online if serving else None
-    with pytest.raises(errors.Error, match="holds no keys"):
+    with pytest.raises(errors.Error, match=r"holds no keys.*allow-empty=true"):
+        leader.run("restore", params)
+    assert leader.peers.proposal() is None
+    results = leader.run("restore", {**params, "allow-empty": True})
+    assert "holds no keys" in results["message"] and leader.peers.proposal()
+
+
+def test_another_units_snapshot_does_not_empty_the_cluster(leader, monkeypatch):
+    snapshot = leader.give_to_other_unit("emptied")
+    leader.run("restore", {"backup-id": snapshot.id, "dry-run": False})
+    # Read the file where it is, instead of fetching it from etcd/1.
+    proposal = leader.peers.proposal()
+    proposal = replace(proposal, detail=replace(proposal.detail, unit="etcd/0"))
+    monkeypatch.setattr(sharing, "await_snapshot", lambda *_: None)
+    with pytest.raises(errors.DataError, match="allow-empty=true"):
+        prepare.prepare(leader.node, proposal, proposal.initial_members[0])
+
+
+@pytest.mark.parametrize("selector", ["backup-id", "time"])
+def test_latest_stops_if_another_unit_has_newer_data(leader, selector):
+    own, other = leader.give("full"), leader.give_to_other_unit("emptied")
+    with pytest.raises(errors.Error, match=f"backup-id={other.id} .*backup-id={own.id} "):
         leader.run("restore", {selector: "latest", "dry-run": False})
     assert leader.peers.proposal() is None
-    results = leader.run("restore", {"backup-id": snapshot.id, "dry-run": False})
-    assert "holds no keys" in results["warning"] and leader.peers.proposal()
-
-
-def test_latest_warns_of_later_data(leader):
-    own, other = leader.give("full"), leader.give_to_other_unit("emptied")
-    warning = leader.run("restore", {"time": "latest"})["warning"]
-    assert other.id in warning and "4 later revisions" in warning
     assert "warning" not in leader.run("restore", {"backup-id": own.id})
 
 

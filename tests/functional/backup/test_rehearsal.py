@@ -76,7 +76,7 @@ def test_restore_rehearsal_writes_nothing_to_the_remote(production, configured, 
     assert RestoreSources(backups).find_recovery_source()[0] is None
     backups.build_operations().verify("latest")
 
-    detail, _ = RestoreSources(backups).select_backup("latest")
+    detail = RestoreSources(backups).select("latest").detail
     snapshot = fetch.fetch(detail, tmp_path / "fetched", backups.remote())
     with verify.serve_snapshot(snapshot.path, tmp_path / "restored") as client:
         assert client.get("/key").value == b"production"
@@ -111,7 +111,7 @@ def test_keeper_prunes_nothing_while_an_option_is_refused(production, configured
 
 def test_restored_application_does_not_take_folder_from_running_owner(production, configured):
     backups, peers = deploy(production, interval=3600.0)
-    detail, _ = RestoreSources(backups).select_backup("latest")
+    detail = RestoreSources(backups).select("latest").detail
     assert "take-over=true" in RestoreSources(backups).ownership_note(detail)
     peers.record = Generation(1, "second", Source.BACKUP, (), detail)
     with pytest.raises(errors.BackupError, match="may still be running"):

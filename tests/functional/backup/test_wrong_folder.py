@@ -7,9 +7,9 @@ import time
 import pytest
 
 import errors
-from backup.admin import latest, operations, restore_target
+from backup.admin import operations
 from backup.catalog.repository import Catalog
-from support import memory_store
+from support import memory_store, targets
 
 FOLDERS = ("prod-1234abcd/etcd", "staging")
 
@@ -26,10 +26,10 @@ def backups(s3, tmp_path) -> operations.Operations:
 def test_every_command_lists_the_folders(backups):
     choices = f"one of {', '.join(FOLDERS)}(\\.|$)"
     for command in (
-        lambda: latest.choose(backups, "prod/etcd"),
-        lambda: latest.choose(backups),
+        lambda: targets.choose(backups, 0, "latest", "prod/etcd"),
+        lambda: targets.choose(backups, 0, "latest"),
         lambda: backups.find("latest", "prod/etcd"),
-        lambda: restore_target.choose(backups, 7, "", "prod/etcd"),
+        lambda: targets.choose(backups, 7, "", "prod/etcd"),
     ):
         with pytest.raises(errors.BackupError, match=choices):
             command()

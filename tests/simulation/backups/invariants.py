@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from simulation.backups.store import Bucket
     from simulation.backups.world import Snapshot, World
 
-_ORDINARY_WARNINGS = ("before the last restore", "in no archive", "snapshot with later data")
+_ORDINARY_WARNINGS = ("before the last restore",)
 
 
 def prepare(world: World, chosen: juju.Chosen | None) -> Snapshot | None:

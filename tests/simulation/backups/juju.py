@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import errors
 from backup import keeper_files
 from backup.local.catalog import LocalCatalog
+from backup.pitr.archive import DamagedError
 from backup.remote import selection
 from backup.remote.error_map import RemoteError
 from backup.restore import fetch
@@ -21,7 +22,7 @@ from cluster.model.generation import RemoteBackup
 from cluster.model.mode import Mode, Stage
 from commands.framework.action_base import ActionError
 from commands.recovery import restore_source
-from hook.backups import last_backup
+from hook.backups import damage_reports, last_backup
 from hook.backups.manager import Backups
 from hook.backups.sources import RestoreSources
 from hook.context.settings import Settings
@@ -38,12 +39,12 @@ REFUSALS = (errors.Error, RemoteError, ActionError)
 
 
 class Peers:
-    """The peer relation. `failed` describes the last failure to prepare a recovery."""
+    """The peer relation. `reported` has what this unit has published."""
 
     def __init__(self, app: Application) -> None:
         self._app = app
         self.identity = ("etcd", "prod" if app.model in FOLDER else "other", f"{app.model}-89ab")
-        self.failed: dict[str, object] = {"failure": "", "replay_failed": False}
+        self.reported: dict[str, str] = {}
 
     def generation(self) -> Any:
         return self._app.generation
@@ -59,13 +60,17 @@ class Peers:
 
     def units(self) -> list[Any]:
         return [
-            types.SimpleNamespace(name=each.name, alive=True, peer_url="url", **self.failed)
+            types.SimpleNamespace(name=each.name, alive=True, peer_url="url", token="token")
             for each in self._app.machines
         ]
 
     def extras(self, unit: str) -> dict[str, str]:
         machine = next(each for each in self._app.machines if each.name == unit)
-        return {"local-snapshots": LocalCatalog(unit, machine.data_root).to_json()}
+        snapshots = LocalCatalog(unit, machine.data_root).to_json()
+        return {"local-snapshots": snapshots, **self.reported}
+
+    def set_extra(self, key: str, value: str) -> None:
+        self.reported[key] = value
 
 
 class Node:
@@ -79,6 +84,7 @@ class Node:
         options = machine.app.options
         self.unit, self.peers = machine.name, Peers(machine.app)
         self.root = types.SimpleNamespace(path=machine.data_root)
+        self.download_dir = machine.data_root / "fetched"
         self.settings = Settings(
             backup_interval=options["interval"],
             backup_retention=options["retention"],
@@ -186,9 +192,10 @@ def recover() -> tuple[Source, Snapshot] | None:
             return None
         try:
             return source, prepare(source)
-        except REFUSALS as error:
-            replay_failed = isinstance(error, fetch.ReplayError)
-            node.peers.failed = {"failure": str(error), "replay_failed": replay_failed}
+        except DamagedError as error:
+            damage_reports.add(node, error.objects)
+        except REFUSALS:
+            return None
     return None
 
 

@@ -8,12 +8,7 @@ KNOWN = {
     "retention deletes an inherited": (23, 84, 101),
     "retention deletes a backup of the replaced cluster": (1, 5, 12),
     "retention deletes a backup that was taken on demand": (355, 361, 409),
-    "a restore drops newer data": (9, 17, 29),
-    "an automatic recovery drops the archive": (92, 827, 959),
-    "an automatic recovery stops at an older backup": (115, 143, 185),
     "an advised command stops a living owner": (42, 54, 71),
     "an application whose backups are off changes the folder": (51, 205, 212),
-    "a restore mixes two histories": (75, 2253),
     "a cluster takes another cluster's folder": (1492, 2054),
-    "the chosen data cannot be restored": (1975,),
 }

@@ -29,7 +29,8 @@ from backup.catalog.repository import Catalog
 from backup.pitr import lease_check
 from backup.remote import rclone
 from backup.remote.settings import RemoteSettings
-from commands.recovery import snapshot_checks
+from backup.restore import client_keys
+from commands.recovery import source_checks
 from etcd.changelog import auth, replay, segment
 from etcd.offline import snapshot
 from etcd.release import install
@@ -161,7 +162,8 @@ def installed() -> Generator[pathlib.Path]:
         (create, "create_backup", etcd.create_backup),
         (verify, "verify_snapshot", etcd.verify_snapshot),
         (snapshot, "revision", lambda path: etcd.read(path).state.revision),
-        (snapshot_checks, "check_snapshot", lambda *_, **__: []),
+        (source_checks, "check_unit_is_up", _nothing),
+        (client_keys, "in_file", lambda *_: True),
         (replay, "truncate", etcd.truncate),
         (replay, "roll_forward", etcd.roll_forward),
         (auth, "enable", etcd.enable_auth),

@@ -7,9 +7,11 @@ import functools
 from typing import TYPE_CHECKING, Any
 from unittest import mock
 
+from backup.pitr.choice import Newest
+from backup.restore import total_loss
 from cluster import loop
 from cluster import plan as planner
-from cluster.analysis import identity, queries, quorum_loss, recovery_source, revision_bump
+from cluster.analysis import identity, queries, quorum_loss, revision_bump
 from cluster.ca import rotation
 from cluster.model import generation as generation_model
 from cluster.model import mode, steps
@@ -31,7 +33,6 @@ _RULES = planner._rules
 _ALL_LOST = quorum_loss.all_data_lost
 _BEGIN = revision_bump.first_revision
 _ENDED = loop.Outcome
-_CHOOSE = recovery_source.choose
 _MAY_RESTART = queries.may_restart
 
 
@@ -250,16 +251,6 @@ def _unmarked(detail: SourceDetail) -> SourceDetail:
     return replace(detail, first_revision=0)
 
 
-def _labelled_since(backups: Any, record: Generation | None) -> list[simulator.Backup]:
-    """Trust the generation that a backup's manifest records."""
-    return [backup for backup in backups if record is None or backup.generation >= record.number]
-
-
-def _verified_only(backups: Any, *records: Generation | None) -> simulator.Backup | None:
-    """Ignore a backup until it is verified, although it is its cluster's only backup."""
-    return _CHOOSE([backup for backup in backups if backup.verified_at], *records)
-
-
 def _confirm_by_sight(view: View) -> tuple[steps.Step, ...] | None:
     """Confirm a generation only if the Juju leader itself reaches a quorum."""
     generation = view.generation
@@ -354,8 +345,6 @@ _ROTATIONS = ("rotate", "rotate", "add", "silence", "heal", "leader", "wait", "w
 FOCUS = {
     "recovers from data that was replaced by hand": check.BY_HAND,
     "takes no last backup": ("remove",),
-    "trusts the generation in a manifest": check.TOTAL_LOSS,
-    "ignores a cluster's only backup": check.TOTAL_LOSS,
     "recovers the data that a restore replaced": check.TOTAL_LOSS,
     "drops a CA whose certificates are in use": _ROTATIONS,
     "presents certificates before all trust them": _ROTATIONS,
@@ -471,16 +460,8 @@ BUGS: dict[str, tuple[Callable[[], Any], Any]] = {
         lambda: _without(restore.open_to_clients, _open_early),
         planner.plan,
     ),
-    "trusts the generation in a manifest": (
-        lambda: _patch(recovery_source.taken_since, _labelled_since),
-        planner.plan,
-    ),
-    "ignores a cluster's only backup": (
-        lambda: _patch(recovery_source.choose, _verified_only),
-        planner.plan,
-    ),
     "recovers the data that a restore replaced": (
-        lambda: _patch(recovery_source.taken_since, lambda backups, _: list(backups)),
+        lambda: _patch(total_loss.wanted_since, lambda _: Newest(signed=True)),
         planner.plan,
     ),
     "never ends a hold": (lambda: _without(restore.end_hold), planner.plan),

@@ -25,13 +25,16 @@ import random
 import zlib
 from typing import TYPE_CHECKING, Any
 
+from backup.catalog.listing import Listing
+from backup.pitr import choice
+from backup.pitr.recovery_points import RecoveryPoints
+from backup.restore import total_loss
 from cluster import leadership, loop, plan
 from cluster.analysis import (
     data_gate,
     join_limits,
     queries,
     quorum_loss,
-    recovery_source,
     revision_bump,
     unit_report,
 )
@@ -202,8 +205,12 @@ class Backup:
 
     revision: int
     cluster_id: str  # the token of the data that it was read from
-    generation: int  # the recorded number, which earlier charm revisions could get wrong
     verified_at: float | None
+    doubt = ""
+
+    @property
+    def id(self) -> str:
+        return f"b{self.revision}"
 
 
 @dataclasses.dataclass(frozen=True)
@@ -528,22 +535,17 @@ class World:
             self.back_up(revision, record)
 
     def back_up(self, revision: int, record: Generation, verified: bool = True) -> None:
-        """Take a backup, whose manifest records the highest known revision.
-
-        A cluster's first backup records the previous generation, as it could in earlier revisions.
-        """
+        """Take a backup, whose manifest records the highest known revision."""
         if record.confirmed:
             known = max(revision_bump.highest_known(record), revision, self.known())
             self.backup = LocalFile(path=f"b{revision}", revision=revision, first_revision=known)
-            first = all(backup.cluster_id != record.token for backup in self.backups)
-            taken = Backup(
-                revision, record.token, record.number - first, 1.0 if verified else None
-            )
-            self.backups.insert(0, taken)
+            self.backups.insert(0, Backup(revision, record.token, 1.0 if verified else None))
 
     def newest_backup(self, hook: Hook) -> SourceDetail:
         """Return the source of an automatic recovery, as the charm chooses it."""
-        chosen = recovery_source.choose(self.backups, hook.generation, hook.restored)
+        listing = Listing(tuple(self.backups), authentic=frozenset(b.id for b in self.backups))
+        wanted = replace(total_loss.wanted_since(hook.restored), replay=False)
+        chosen = choice.find(RecoveryPoints(listing), wanted)
         if chosen is not None:
             path = f"b{chosen.revision}"
             return LocalFile(path=path, revision=chosen.revision, first_revision=self.known())

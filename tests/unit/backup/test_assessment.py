@@ -9,7 +9,7 @@ import pytest
 from backup import schedule, secondary
 from backup.catalog.signing import Keys
 from backup.catalog.write_access import Claimant
-from backup.continuity import newest
+from backup.continuity import left_out
 from backup.continuity.assessment import Stored, assess
 from backup.pitr import archive
 from backup.pitr.archive import Segment
@@ -75,7 +75,7 @@ def test_namesake_that_release_1_2_let_in_spares_the_earlier_backups(store):
     memory_store.folder(store).write_owner(NEW.to_owner(8))
     found = read(store)
     assert not found.denial and expired_revisions(found) == [2]
-    (warning,) = newest.list_passed_over(found, choose(found.points, Newest()).base, 3)
+    (warning,) = left_out.list_warnings(found, choose(found.points, Newest()), ())
     assert "-r1000-" in warning
 
 

@@ -215,7 +215,7 @@ def test_restore_sends_only_given_sources(monkeypatch: pytest.MonkeyPatch, typed
     monkeypatch.setattr(juju_exec, "run_hook", lambda *asked: sent.update(asked[2]) or answer)
     monkeypatch.setattr(AdminConfig, "read", lambda: AdminConfig(()))
     etcd_admin._run_command(etcd_admin.build_parser().parse_args(["restore", *typed]))
-    usual = {"target": "", "skip-backup": False, "allow-missing-hash": False}
+    usual = {"target": "", "skip-backup": False, "allow-empty": False, "allow-missing-hash": False}
     assert json.loads(sent[admin_command.REQUEST_VARIABLE]) == {**usual, **given}
 
 

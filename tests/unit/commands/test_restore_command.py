@@ -6,14 +6,18 @@ import contextlib
 import gzip
 import io
 import json
+import re
 import sys
 import types
 
 import pytest
 
 import errors
-from backup.admin.latest import LeftOut
-from backup.restore import fetch, firewall, peer_transfer
+from backup.admin.restore_target import RestoreTarget
+from backup.catalog.listing import Listing
+from backup.continuity.left_out import Newer
+from backup.pitr.recovery_points import RebuildPlan, RecoveryPoints
+from backup.restore import client_keys, fetch, firewall, peer_transfer
 from cluster.model import generation
 from cluster.model.generation import (
     Generation,
@@ -29,6 +33,7 @@ from commands.members import alarm_disarm
 from commands.recovery import restore, restore_source, restore_wait
 from etcd.offline import snapshot
 from etcd.server import service
+from hook.backups.sources import Selection
 from hook.context.settings import Settings
 from hook.lifecycle import admin_command, install
 from hook.lifecycle.admin_command import AdminConfig, RestoreProgress
@@ -39,6 +44,7 @@ from machine import juju_exec, waiting
 from support import fake_unit
 from support.any_record import replace
 from support.snapshot_archives import SNAPSHOT, tar
+from unit.backup.pitr.sample_archive import base
 
 MIB = 1 << 20
 BACKUP_ID = "20261227T120000Z-g1-r7-abcdef"
@@ -56,6 +62,7 @@ def charm(tmp_path, monkeypatch):
     """The leader of a one-unit cluster, with a backup and an attached snapshot."""
     me = Unit("etcd/0", peer_url="https://198.18.0.1:2380", token="one")
     online = types.SimpleNamespace(revision=lambda: 9, auth_enabled=lambda: False)
+    online.count = lambda prefix="": 0
     settings = Settings(quota_bytes=64 * MIB)
     node = fake_unit.create(
         tmp_path, Peers(record=CURRENT, published=me), online=online, settings=settings
@@ -63,11 +70,10 @@ def charm(tmp_path, monkeypatch):
     made = types.SimpleNamespace(build_node=lambda: node, peers=node.peers, model=None)
     made.unit = types.SimpleNamespace()
     made.detail = RemoteBackup(id=BACKUP_ID, revision=7, size=MIB)
-    made.later = LeftOut(2, ())
+    made.target = RestoreTarget(RebuildPlan(7, base(7)), RecoveryPoints(Listing(())), 2)
+    made.is_empty = False
     made.build_backups = lambda _: types.SimpleNamespace(
-        select_backup=lambda *_: (made.detail, made.later),
-        select_point_in_time=lambda *_: (made.detail, "revision 7", []),
-        select_latest=lambda *_: (made.detail, "revision 7", []),
+        select=lambda *_, **__: Selection(made.detail, made.target, (), made.is_empty),
         highest_revision=lambda: 9,
         refusal="",
         ownership_note=lambda _: "",
@@ -99,12 +105,40 @@ def test_restore_without_source_uses_the_snapshot_resource(charm, params):
     assert charm.peers.proposal().detail.path == str(charm.file)
 
 
+def test_plain_backup_reports_the_revisions_that_it_leaves_out(charm):
+    assert run(charm, {"backup-id": BACKUP_ID})["left-out"] == "2"
+
+
 @pytest.mark.parametrize("dry_run", [True, False])
-def test_plain_backup_reports_the_revisions_that_it_leaves_out(charm, dry_run):
-    charm.later = LeftOut(350, ("WARNING: use time=latest",))
-    results = run(charm, {"backup-id": "latest", "dry-run": dry_run})
-    assert results["left-out"] == "350"
-    assert "time=latest" in results["warning"]
+def test_restore_stops_if_there_is_newer_data(charm, dry_run):
+    charm.target = replace(charm.target, newer=(Newer(9), Newer(12, "local-x", "etcd/2")))
+    with pytest.raises(ActionError) as refused:
+        run(charm, {"backup-id": "latest", "skip-backup": True, "dry-run": dry_run})
+    commands = re.findall(r"`juju run \S+ restore (.*?) --wait=1h`", str(refused.value))
+    assert [set(each.split()) for each in commands] == [
+        {source, "skip-backup=true", "dry-run=true"}
+        for source in ("backup-id=local-x", "time=latest", f"backup-id={base(7).id}")
+    ]
+    assert charm.peers.proposal() is None
+
+
+@pytest.mark.parametrize("params", [*STORED, {}])
+@pytest.mark.parametrize("cluster", ["has keys", "does not respond", "has no keys", "has no data"])
+def test_restore_stops_if_it_would_empty_the_cluster(charm, monkeypatch, params, cluster):
+    node = charm.build_node()
+    charm.is_empty = True
+    monkeypatch.setattr(client_keys, "in_file", lambda _: False)
+    node.online.count = lambda prefix="": 1 if prefix or cluster == "has no keys" else 2
+    if cluster == "does not respond":
+        node.online = None
+    if cluster == "has no data":
+        node.peers.published = replace(node.peers.published, token=None)
+    if cluster in ("has keys", "does not respond"):
+        with pytest.raises(ActionError, match="allow-empty=true"):
+            run(charm, params)
+        assert charm.peers.proposal() is None
+        params = {**params, "allow-empty": True}
+    assert "holds no keys" in run(charm, params)["message"]
 
 
 @pytest.mark.parametrize("machine_is_up", [True, False])

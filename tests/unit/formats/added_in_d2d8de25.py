@@ -82,7 +82,7 @@ def save_standby_files(work: pathlib.Path) -> None:
     segment = load("backup.pitr.archive").Segment.parse((here / "segment-name.txt").read_text())
     mirror.add_segment(segment, pathlib.Path(shutil.copy("segment.seg", work)))
     point = mirror.point()
-    assert (point.base, point.chain, point.at) == (manifest, (segment,), NOW + 1.5)
+    assert (point.base, point.segments, point.archived_until) == (manifest, (segment,), NOW + 1.5)
 
 
 def save_monitoring_files() -> None:

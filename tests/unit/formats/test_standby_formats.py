@@ -69,8 +69,8 @@ def test_stored_mirror_is_read_back(path):
     assert point is not None
     (manifest,) = path.glob("*.json")
     assert_kept(load(manifest), json.loads(point.base.to_json()))
-    (segment,) = point.chain
-    assert (point.revision, point.at) == (79, 1_790_000_001.5)
+    (segment,) = point.segments
+    assert (point.revision, point.archived_until) == (79, 1_790_000_001.5)
     assert segment.matches(path / segment.name)
     assert segment.is_authentic(keys_beside(path))
     assert is_needed(segment, point.base)
@@ -80,7 +80,7 @@ def test_stored_mirror_is_read_back(path):
 def test_stored_mirror_yields_its_snapshot(path, tmp_path):
     """The snapshot is a placeholder that no segment can be replayed onto, so copy no segments."""
     shutil.copytree(path, tmp_path / path.name, ignore=shutil.ignore_patterns("*.seg"))
-    assert Mirror(tmp_path).build(tmp_path / "built").revision == 77
+    assert Mirror(tmp_path).build(tmp_path / "built")[0].revision == 77
     assert (tmp_path / "built").read_bytes() == b"PLACEHOLDER\n"
 
 

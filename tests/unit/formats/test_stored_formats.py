@@ -494,7 +494,9 @@ def test_stored_peer_relation_is_read_back(commit, monkeypatch):
     state = json.loads(app["state"])
     state.pop("inherited-client-trust", None)  # Only `trust-client-authority` grants that trust.
     assert_kept({**app, "state": json.dumps(state)}, relation.local_app_data)
-    assert_kept(unit, relation.local_unit_data)
+    own = json.loads(unit["unit"])
+    own.pop("replay_failed", None)  # A unit names the damaged objects instead.
+    assert_kept({**unit, "unit": json.dumps(own)}, relation.local_unit_data)
     assert_kept(secrets, {secret.label: secret.latest_content for secret in written.secrets})
 
 

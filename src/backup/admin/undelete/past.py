@@ -79,17 +79,18 @@ class ClusterHistory:
     @contextlib.contextmanager
     def rebuild(self, point: UndeletePoint) -> Generator[tuple[Client, str]]:
         """Yield a client of a temporary etcd with a point's data, and that data's source."""
-        try:
-            backups = self.open_backups()
-            if self._is_own(point):
-                self._await_archive(backups, lambda segment: segment.last >= point.revision)
-            target = restore_target.choose_at(backups, point.revision, point.replaced_at)
-        except BackupError as error:
-            raise BackupError(
-                f"Revision {point.revision} is not in the cluster's history, and no backup can be "
-                f"used: {error}"
-            ) from error
-        with diff.serve_target(backups, target) as client:
+        with contextlib.ExitStack() as stack:
+            try:
+                backups = self.open_backups()
+                if self._is_own(point):
+                    self._await_archive(backups, lambda segment: segment.last >= point.revision)
+                served = diff.serve_point(backups, point.revision, point.replaced_at)
+                client, target = stack.enter_context(served)
+            except BackupError as error:
+                raise BackupError(
+                    f"Revision {point.revision} is not in the cluster's history, and no backup "
+                    f"can be used: {error}"
+                ) from error
             yield client, "; ".join(filter(None, (target.plan.description, target.fallback)))
 
     @contextlib.contextmanager

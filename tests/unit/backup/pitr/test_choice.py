@@ -68,9 +68,9 @@ def test_unsigned_backup_is_used_only_if_allowed():
     assert find(points, Newest(signed=True)) is None
 
 
-def test_newest_cluster_is_chosen_unless_another_is_wanted():
+def test_signed_backups_need_no_clock():
     restored = base(1000, cluster_id=8)
-    points = history(restored, NEW)
+    points = history(NEW, restored)
     assert choose(points, Newest()).base == restored
     assert choose(points, Newest(cluster_id=7)).revision == 40
     assert choose(points, Newest(not_before=1000)).base == restored
@@ -118,6 +118,6 @@ def test_chain_reaches_every_revision_before_the_first_gap(lines, after, until):
     assert recovery_points.find_reach(segments, after) == reach
     reached = after
     for each in recovery_points.segment_chain(segments, after, until):
-        assert each.first - 1 <= reached < min(each.last, until)
-        reached = each.last
+        assert each.first - 1 <= reached < until
+        reached = max(reached, each.last)
     assert reached >= min(reach, until)

@@ -10,7 +10,6 @@ import pytest
 
 import errors
 from backup import schedule
-from backup.admin import restore_target
 from backup.admin.restore_target import RestoreTarget
 from backup.catalog.listing import Listing
 from backup.catalog.manifest import Manifest
@@ -18,7 +17,7 @@ from backup.catalog.signing import Keys
 from backup.pitr import archive, history, recovery_points
 from backup.pitr.history import HistoryReader, RecoveryPoint
 from backup.pitr.recovery_points import RebuildPlan, RecoveryPointError, RecoveryPoints
-from support import memory_store
+from support import memory_store, targets
 from support.any_record import replace
 from unit.backup.pitr.sample_archive import CLUSTER, base, segment
 
@@ -218,13 +217,13 @@ def test_time_before_redeployment_uses_old_data(monkeypatch, tmp_path):
 
     own = types.SimpleNamespace(
         recovery_points=lambda _: held(base(100, 50, cluster_id=8), base(90, 50)),
-        archive=lambda _: archive.Archive(memory_store.Store(), "here"),
+        archive=lambda *_: archive.Archive(memory_store.Store(), "here"),
         workdir=tmp_path,
         cluster=types.SimpleNamespace(client=client),
     )
     then = RecoveryPoint(70, CLUSTER)
     monkeypatch.setattr(HistoryReader, "point_at", lambda *_: then)
-    assert restore_target.choose(own, 0, "10m").plan.base == base(90, 50)
+    assert targets.choose(own, 0, "10m").plan.base == base(90, 50)
 
 
 def test_restore_target_with_unsigned_segment_is_not_authentic():
@@ -241,7 +240,7 @@ def test_restore_target_with_unsigned_segment_is_not_authentic():
 def test_restore_target_needs_either_time_or_revision(revision, named):
     own = types.SimpleNamespace(workdir=pathlib.Path("/nowhere"))
     with pytest.raises(errors.BackupError, match="either a time or a revision"):
-        restore_target.choose(own, revision, named)  # type: ignore[arg-type]
+        targets.choose(own, revision, named)  # type: ignore[arg-type]
 
 
 def test_unlimited_retention_keeps_all():
@@ -370,9 +369,9 @@ def test_restore_uses_later_backup_if_segment_is_damaged(
 
     own = types.SimpleNamespace(
         recovery_points=lambda _: held(base(100, 50, size=100_000), base(50), changes),
-        archive=lambda _: archive.Archive(store, "here"),
+        archive=lambda *_: archive.Archive(store, "here"),
         workdir=tmp_path,
         cluster=types.SimpleNamespace(client=client),
     )
-    way = restore_target.choose(own, 70, "").plan
+    way = targets.choose(own, 70, "").plan
     assert (way.base.revision, way.segments) == (100, ())

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import types
 
 import pytest
@@ -19,7 +18,7 @@ from cluster.model.generation import (
     Generation,
     RemoteBackup,
 )
-from cluster.model.view import Failure, Unit
+from cluster.model.view import Unit
 from hook.backups import manager as backup_manager
 from hook.backups import sources
 from hook.backups.manager import Backups
@@ -27,9 +26,21 @@ from hook.backups.sources import RestoreSources
 from hook.context.settings import Settings
 from hook.restore import prepare
 from keeper import systemd_unit
-from relations.peer import schema
 from support import fake_unit, memory_store
-from support.any_record import replace
+from support.stored_segments import Line
+
+
+@pytest.fixture(autouse=True)
+def _usable_remote(monkeypatch):
+    monkeypatch.setattr(Backups, "refusal", "")
+
+
+def recovering(tmp_path, monkeypatch, store, keys) -> RestoreSources:
+    monkeypatch.setattr(Backups, "remote", lambda _: store)
+    peers = fake_unit.Peers(published=Unit("etcd/0"), keys=keys)
+    wanted = Settings(recover_total_loss=True, cluster_name="here")
+    node = fake_unit.create(tmp_path, peers, settings=wanted)
+    return RestoreSources(Backups(node, selection.OFF, "here"))
 
 
 def taken(version: str, storage: str = "") -> types.SimpleNamespace:
@@ -65,68 +76,41 @@ def test_empty_cluster_can_skip_versions(tmp_path, monkeypatch, token):
     monkeypatch.setattr(sources.service, "version", lambda: (3, 5, 34))
     node = fake_unit.create(tmp_path, fake_unit.Peers(published=Unit("etcd/0", token=token)))
     with pytest.raises(errors.BackupError, match="attach etcd 3") as refused:
-        RestoreSources(Backups(node, selection.OFF, "here")).select_backup("latest")
+        RestoreSources(Backups(node, selection.OFF, "here")).select("latest")
     assert ("3.6" in str(refused.value)) is (token is not None)
 
 
-def test_failed_archive_replay_falls_back_to_the_backup(tmp_path, monkeypatch):
-    """The recovery is automatic, so there may be no operator to choose the backup alone."""
+def test_recovery_leaves_out_what_a_unit_found_damaged(tmp_path, monkeypatch):
+    """The recovery is automatic, so there may be no operator to choose other data."""
     keys, store = Keys().rotated(1.0), memory_store.Store()
-    memory_store.add(store, 1, 10, keys)
-    since = archive.Segment(7, 11, 20, 1.0, 2.0, "0" * 32).signed(keys, 2.0)
-    monkeypatch.setattr(archive.Archive, "list_segments", lambda *_: (since,))
-    monkeypatch.setattr(Backups, "remote", lambda _: store)
-    peers = fake_unit.Peers(published=Unit("etcd/0"), keys=keys)
-    mine = Backups(fake_unit.create(tmp_path, peers), selection.OFF, "here")
-    found = RestoreSources(mine)._latest_source(RestoreSources(mine)._assess())
-    assert (found.source, found.revision) == ("moment", 20)
-
-    def damaged(*_: object, **__: object) -> None:
-        raise RemoteError(error_map.Kind.CORRUPT, "revisions 11 to 20 are bad")
-
-    monkeypatch.setattr(rebuild, "rebuild", damaged)
+    older, newer = (memory_store.add(store, 30 - at, at, keys) for at in (10, 20))
+    line = Line(store, keys, 10)
+    segments = [line.add(last) for last in (20, 30, 40)]
+    mine = recovering(tmp_path, monkeypatch, store, keys)
     initial_member = generation.InitialMember("etcd/0", "https://198.18.0.1:2380")
-    proposal = Generation(1, "x", generation.Source.BACKUP, (initial_member,), found)
-    with pytest.raises(errors.ReplayFailedError) as caught:
-        prepare.prepare(mine.node, proposal, initial_member, mine)
-    peers.published = Unit("etcd/0", failure=Failure("x", str(caught.value)))
-    assert RestoreSources(mine)._latest_source(RestoreSources(mine)._assess()).revision == 20, (
-        "the wording is ignored"
-    )
-    peers.published = replace(peers.published, replay_failed=True)
-    found = RestoreSources(mine)._latest_source(RestoreSources(mine)._assess())
-    assert (found.source, found.revision) == ("remote", 10)
 
+    def fail_to_prepare() -> tuple[str, int]:
+        found, _ = mine.find_recovery_source()
+        proposal = Generation(1, "x", generation.Source.BACKUP, (initial_member,), found)
+        with pytest.raises(errors.EtcdError):
+            prepare.prepare(mine._node, proposal, initial_member, mine._backups)
+        return found.id, found.revision
 
-def test_legacy_replay_failure_is_decoded():
-    text = json.dumps({"failure": ["x", "that moment cannot be made: a gap"]})
-    unit = schema.decode_unit("etcd/1", {"unit": text})
-    assert (unit.failure, unit.replay_failed) == (Failure("x", "a gap"), True)
+    def fail_replay(*_: object, **__: object) -> None:
+        raise archive.DamagedError("its hash differs", [segments[2].name])
 
-
-@pytest.mark.parametrize("replay", [True, False])
-def test_leader_of_earlier_revision_can_decode_replay_failure(replay):
-    """It needs a list of exactly two strings, and searches the second for a fixed text."""
-    unit = Unit("etcd/1", failure=Failure("x", "a gap"), replay_failed=replay)
-    text = schema.encode_unit(unit)
-    _, reason = json.loads(text)["failure"]
-    assert ("that moment cannot be made" in reason) is replay
-    assert schema.decode_unit("etcd/1", {"unit": text}) == unit
+    store.put_bytes(f"here/snapshots/{newer.file}", memory_store.SNAPSHOT.upper())
+    monkeypatch.setattr(rebuild, "rebuild", fail_replay)
+    attempts = [fail_to_prepare() for _ in range(3)]
+    assert attempts == [(newer.id, 40), (older.id, 40), (older.id, 30)]
 
 
 def test_recovery_ignores_unsigned_segments(tmp_path, monkeypatch):
-    """The unsigned segments reach a higher revision, but are not this application's."""
+    """This application has signed no segment, so an operator's restore would use them."""
     keys, store = Keys().rotated(1.0), memory_store.Store()
     memory_store.add(store, 1, 10, keys)
-    ours = archive.Segment(7, 11, 20, 1.0, 2.0, "0" * 32).signed(keys, 2.0)
-    for each in (ours, archive.Segment(7, 11, 99, 1.0, 2.0, "0" * 32)):
-        store.put_bytes(f"here/archive/{each.name}", b"changes")
-    monkeypatch.setattr(Backups, "remote", lambda _: store)
-    peers = fake_unit.Peers(published=Unit("etcd/0"), keys=keys)
-    mine = Backups(fake_unit.create(tmp_path, peers), selection.OFF, "here")
-    assert RestoreSources(mine)._latest_source(
-        RestoreSources(mine)._assess()
-    ).segments == archive.chain_digest([ours])
+    Line(store, Keys().rotated(2.0), 10).add(99)
+    assert recovering(tmp_path, monkeypatch, store, keys).find_recovery_source()[0].revision == 10
 
 
 def test_unreadable_manifest_blocks_bootstrap(tmp_path, monkeypatch):
@@ -187,9 +171,7 @@ def test_recovery_uses_first_backup_of_new_cluster(tmp_path, monkeypatch, source
     monkeypatch.setattr(Backups, "remote", lambda _: store)
     old = memory_store.add(store, 2, 10, keys)
     first = memory_store.add(store, 1, 1000, keys, cluster_id=8, verified_at=verified_at)
-    since = archive.Segment(8, 1001, 1189, 1.0, 2.0, "0" * 32).signed(keys, 2.0)
-    store.put_bytes(f"here/archive/{since.name}", b"changes")
-    monkeypatch.setattr(sources.total_loss, "auth_last_enabled", lambda *_: False)
+    Line(store, keys, 1000, cluster_id=8).add(1189)
     detail = RemoteBackup(folder="here", id=old.id, revision=10, first_revision=1000)
     peers = fake_unit.Peers(
         keys=keys, record=Generation(2, "new", source, (), detail, confirmed=True)

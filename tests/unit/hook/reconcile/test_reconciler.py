@@ -116,15 +116,6 @@ def test_failed_bootstrap_step_is_published(hook, message):
     )
 
 
-@pytest.mark.parametrize("kind", [errors.ReplayFailedError, errors.DataError])
-def test_replay_failure_is_flagged(hook, kind):
-    def fail(_: object) -> None:
-        raise kind("why")
-
-    hook.run(Plan((steps.Adopt(TOKEN),), planner.State.HEALTHY, ""), fail)
-    assert hook.node.peers.published.replay_failed is (kind is errors.ReplayFailedError)
-
-
 def test_boundary_callback_runs_before_and_after_each_step(hook, monkeypatch):
     seen: list[str] = []
     monkeypatch.setattr(driver, "boundary", lambda when, _: seen.append(when))

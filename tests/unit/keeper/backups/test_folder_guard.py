@@ -14,9 +14,9 @@ from backup.catalog.signing import Keys
 from backup.continuity import reverted
 from backup.continuity.missing import FolderMemory
 from backup.pitr.archive import Segment
+from backup.pitr.recovery_points import RebuildPlan
 from backup.remote import error_map
 from backup.remote.settings import RemoteSettings
-from backup.standby.mirror import MirrorPoint
 from backup.standby.survey import PrimarySurvey
 from keeper.backups.replicator import Replicator
 from support import keeper_config, memory_store
@@ -159,7 +159,10 @@ def test_one_member_that_lost_writes_is_no_revert(monkeypatch, other, behind):
 
 
 def test_standby_reports_both_causes(unit):
-    point, catalog = MirrorPoint(unit.backups[0]), memory_store.folder(unit.store, KEYS)
+    point, catalog = (
+        RebuildPlan(unit.backups[0].revision, unit.backups[0]),
+        memory_store.folder(unit.store, KEYS),
+    )
     assert not PrimarySurvey(catalog.read()).shortfall(point)
     unit.reach(50)
     assert "went back in time" in PrimarySurvey(catalog.read()).shortfall(point)
