@@ -125,14 +125,14 @@ generate-client-certificates:
   x-help: |
     Issue a client certificate, and pack it with its key and the server CA into
     /home/ubuntu/etcd_client_credentials.tar.gz. With prefix, read-only or json-gateway, also create
-    the etcd user. Returns common-name, serial, expires, access and copy.cmd (a download command).
+    the etcd user. Returns common-name, serial, expires, copy.cmd (a download command) and access,
+    which says what the holder can do. "admin" means all keys, users and members.
   params:
     common-name:
       type: [string, number, boolean]
       description: |
         The common name and etcd user: 1 to 64 characters, without a slash. CN=alice and /CN=alice
-        mean alice. The default is "operator", or "client" in a cluster deployed with 0.1.0.
-        Applications on db also use "client".
+        mean alice. The default is "operator". Applications on db use "client".
     validity-days:
       type: integer
       minimum: 1
@@ -148,8 +148,8 @@ generate-client-certificates:
     prefix:
       type: string
       description: |
-        Limit the user to keys with this prefix, such as /app/, while authentication is on. All
-        certificates of one user must have the same limits.
+        Limit the user to keys with this prefix, such as /app/. Limits need authentication to be on,
+        except with json-gateway. All certificates of one user must have the same limits.
     read-only:
       type: boolean
       default: false
@@ -160,7 +160,8 @@ generate-client-certificates:
       description: |
         Issue credentials for a client of etcd's JSON gateway, such as Patroni, APISIX or curl: a
         certificate without a common name, and a password for the user in common-name. The password
-        appears only in the tarball. Run this on the leader.
+        appears only in the tarball, and the result login says whether it is new. Run this on the
+        leader.
     metrics:
       type: boolean
       default: false
