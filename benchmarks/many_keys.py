@@ -1,4 +1,4 @@
-"""Six operations on data like a large Kubernetes cluster's, and on a tenth of that data."""
+"""Eight operations on data like a large Kubernetes cluster's, and on a tenth of that data."""
 
 from __future__ import annotations
 
@@ -45,7 +45,12 @@ _UNITS = {
     figures.DATABASE_SIZE: "MiB",
     figures.MEMBER_MEMORY: "MiB",
 }
-_AGAINST = {_READS: "limit", figures.USAGE: "`etcdctl get` of all keys"}
+_AGAINST = {
+    _READS: "limit",
+    figures.USAGE: "`etcdctl get` of all keys",
+    figures.USAGE_SINCE: "`etcdctl get` of all keys",
+    figures.REVERT: "`undelete` of as many",
+}
 _GOALS = {
     figures.BACKUP: 1.0,
     figures.VERIFICATION: 1.5,
@@ -53,11 +58,13 @@ _GOALS = {
     _LATENCY: 1.0,
     figures.FILE_RESTORE: 1.3,
     figures.USAGE: 2.0,
+    figures.USAGE_SINCE: 2.0,
+    figures.REVERT: 1.0,
 }
 _T = TypeVar("_T")
 _OPERATIONS = (
     *(figures.BACKUP, figures.VERIFICATION, figures.FILE_RESTORE),
-    *(figures.ADD_UNIT, figures.USAGE, figures.UNDELETE),
+    *(figures.ADD_UNIT, figures.USAGE, figures.USAGE_SINCE, figures.UNDELETE, figures.REVERT),
 )
 
 
@@ -81,6 +88,9 @@ class _Runs:
     def add_cost(self, name: str, cost: Cost) -> None:
         self.add(name, cost.seconds)
         self._memory = max(self._memory, cost.memory)
+
+    def has(self, name: str) -> bool:
+        return name in self._values
 
     def median(self, name: str) -> float:
         return statistics.median(self._values[name])
@@ -122,7 +132,7 @@ def measure(
 
 def _compare_sizes(small: _Runs, large: _Runs) -> Iterator[Figure]:
     against = f"at {small.keys:,} keys"
-    for name in _OPERATIONS:
+    for name in filter(large.has, _OPERATIONS):
         times = large.median(name), small.median(name)
         yield Figure(
             figures.GROWTH + name,
@@ -134,7 +144,7 @@ def _compare_sizes(small: _Runs, large: _Runs) -> Iterator[Figure]:
 
 
 def _measure_reads(shared: SharedCluster, runs: _Runs) -> None:
-    """Measure `usage` and `undelete`."""
+    """Measure `usage` and `undelete`, and then each again with `since` or `overwrite`."""
     cluster, leader = shared.cluster, shared.cluster.leader()
     read_all = f"{ETCDCTL} --command-timeout=600s get --prefix '' > /dev/null"
     for run in range(_RUNS):
@@ -142,6 +152,7 @@ def _measure_reads(shared: SharedCluster, runs: _Runs) -> None:
         with stopwatch() as seconds:
             cluster.shell(leader, read_all)
         runs.add_baseline(figures.USAGE, seconds())
+        runs.add_baseline(figures.USAGE_SINCE, seconds())
 
         with Client(cluster.endpoints(), shared.tls, timeout=120) as client:
             count = client.count(prefix="/registry/")
@@ -149,7 +160,18 @@ def _measure_reads(shared: SharedCluster, runs: _Runs) -> None:
             name = kubernetes_data.namespace(run)
             _, cost = shared.run_action("undelete", namespace=name, confirm=True)
             assert client.count(prefix="/registry/") == count
-        runs.add_cost(figures.UNDELETE, cost)
+            runs.add_cost(figures.UNDELETE, cost)
+            runs.add_baseline(figures.REVERT, cost.seconds)
+
+            good = client.revision()
+            changed = kubernetes_data.overwrite_namespace(client, run)
+            revisions = {"revision": good, "until": client.revision()}
+        results, cost = shared.run_action(
+            "undelete", namespace=name, overwrite=True, confirm=True, **revisions
+        )
+        assert int(results["restored"]) == changed
+        runs.add_cost(figures.REVERT, cost)
+        runs.add_cost(figures.USAGE_SINCE, shared.run_action("usage", sample=0, since=good)[1])
 
 
 def _measure_backups(shared: SharedCluster, runs: _Runs) -> None:
@@ -230,15 +252,15 @@ def _measure_joins(shared: SharedCluster, runs: _Runs) -> None:
 BENCHMARKS = (
     Benchmark(
         "many-keys",
-        "six operations on 50,000 and 500,000 small keys",
+        "eight operations on 50,000 and 500,000 small keys",
         functools.partial(
             measure, KEYS, _measure_reads, _measure_backups, _measure_restores, _measure_joins
         ),
     ),
     Benchmark(
         "usage-undelete",
-        "only usage and undelete of many-keys, on 500,000 keys",
-        functools.partial(measure, KEYS[-1:], _measure_reads),
+        "only usage, usage since, undelete and revert of many-keys",
+        functools.partial(measure, KEYS, _measure_reads),
         partial=True,
     ),
     Benchmark(

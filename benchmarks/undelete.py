@@ -1,7 +1,8 @@
 """Undeleting 200,000 keys that one request deleted, on one local member with the archiver.
 
 `undelete` from the archive first rebuilds the earlier data and starts a temporary etcd on it. It
-needs neither step while the cluster still has that revision.
+needs neither step while the cluster still has that revision. A revert of 1% of the keys is
+compared with undeleting as many.
 """
 
 from __future__ import annotations
@@ -46,6 +47,9 @@ def measure() -> Iterator[Figure]:
         for first in range(0, _KEYS, _BATCH):
             entries = [_entry(number) for number in range(first, first + _BATCH)]
             bulk.write_all(site.online.transport, entries)
+        site.wait_archived(site.online.revision())
+
+        yield _compare_revert(site)
         site.wait_archived(site.online.revision())
 
         before = time.time()
@@ -103,6 +107,42 @@ def _delete_all(site: Any) -> int:
                 return revision
         time.sleep(0.1)
     raise TimeoutError("etcd did not apply the delete")
+
+
+def _compare_revert(site: Any) -> Figure:
+    """Delete and undelete every hundredth key, and then overwrite and revert the same keys."""
+    client = site.online
+    where = Site(site.member.client, lambda: site.operations, site.folder / "work")
+    team = _NAME.partition(b"/checkout")[0] % 0 + b"/"
+
+    def time_undo(good: int, *, overwrite: bool) -> float:
+        request = undelete.UndeleteRequest(
+            _PREFIX.decode(),
+            revision=good,
+            until=client.revision(),
+            overwrite=overwrite,
+            confirm=True,
+        )
+        with stopwatch() as seconds:
+            assert undelete.run(where, request).data["restored"] == _KEYS // 100
+        return seconds()
+
+    good = client.revision()
+    client.transport.call(
+        "KV/DeleteRange", proto.DeleteRangeRequest(key=team, range_end=bulk.prefix_end(team))
+    )
+    baseline = time_undo(good, overwrite=False)
+    good = client.revision()
+    entries = [
+        bulk.NewKey(each.key, os.urandom(_VALUE_SIZE), 0, each.mod_revision)
+        for each in client.iter_prefix(team)
+    ]
+    for first in range(0, len(entries), _BATCH):
+        bulk.write_all(client.transport, entries[first : first + _BATCH])
+    seconds = time_undo(good, overwrite=True)
+    return Figure(
+        "Reverting 2,000 of 200,000 keys", seconds, baseline, 1, against="`undelete` of as many"
+    )
 
 
 def _undelete(site: Any, case: str, **point: Any) -> Figure:

@@ -25,6 +25,8 @@ VERIFICATION = "Verification of a backup"
 ADD_UNIT = "Joining of a new unit"
 USAGE = "`usage`"
 UNDELETE = "`undelete` of a namespace with 1% of the keys"
+REVERT = "Revert of a namespace with 1% of the keys"
+USAGE_SINCE = "`usage since=`, from etcd's own history"
 
 
 @dataclasses.dataclass(frozen=True)

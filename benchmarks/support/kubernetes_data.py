@@ -70,6 +70,20 @@ def delete_namespace(client: Client, number: int) -> None:
     client.delete(namespace_key(number))
 
 
+def overwrite_namespace(client: Client, number: int) -> int:
+    """Give every object in a namespace another value of the same size, and return their count."""
+    count = 0
+    for resource in _RESOURCES:
+        entries = [
+            bulk.NewKey(each.key, each.value[:-3] + b'!"}', 0, each.mod_revision)
+            for each in client.iter_prefix(f"/registry/{resource}/{namespace(number)}/")
+        ]
+        for first in range(0, len(entries), _BATCH):
+            bulk.write_all(client.transport, entries[first : first + _BATCH])
+        count += len(entries)
+    return count
+
+
 def _key(number: int) -> bytes:
     resource = _RESOURCES[number // NAMESPACES % len(_RESOURCES)]
     name = f"checkout-service-{number * 2654435761 % 2**32:08x}"
