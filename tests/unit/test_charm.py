@@ -250,7 +250,7 @@ def test_late_mounted_disk_is_not_data_loss(context, monkeypatch, tmp_path, copi
     command = f"`juju exec --unit etcd/0 -- mount {disk}`"
     assert (command in after.unit_status.message) is not copied, "the disk is not Juju storage"
     if copied:  # A member has no data while it is being replaced, which must not block the hook.
-        (root.resolve() / "current").rmdir()
+        files.remove(root.resolve() / "current")
         context.run(context.on.config_changed(), state())
         assert len(ran) == 3
 

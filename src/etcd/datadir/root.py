@@ -179,9 +179,9 @@ class DataRoot:
         return stamp
 
     def replace_stamp(self, stamp: Stamp) -> None:
-        """Write the stamp of the current data."""
-        self.reclaim_ownership()
-        data_stamp.STAMP_FILE.inside(self.current).write(stamp)
+        """Write the stamp of the current data. Raise `OSError` if `current` is a link."""
+        with files.open_directory(self.current) as folder:
+            data_stamp.STAMP_FILE.inside(files.descriptor_path(folder)).write(stamp)
 
     def fence(self, token: str, fence: FenceRecord) -> bool:
         """Write the fence file, which prevents systemd from starting etcd on the current data.
