@@ -256,9 +256,10 @@ def serve_clients(
     leaving = leader and certificate_manager.revoke_departed_units(node)
     if leader:
         operator_clients.record_issued(node)
-        certs.keyring.update_crl()  # Juju sends the leader no event for its own revocations.
     access_record.report_loaded_version(node, certs.pins_version)
     access = access_manager.reconcile(node, charm.etcd_clients, db_related=charm.db.related)
+    if leader:  # Juju sends it no event for its own revocations and requests for a restart.
+        certs.keyring.update_crl()
     notice = access.notice or balancer.notice
     # Juju does not repeat an action or a hook that the charm triggered. If this one is killed, the
     # next `update-status` must publish the changes.

@@ -206,6 +206,25 @@ def plan_account(
         yield AuthChange(AuthOperation.GRANT_ROLE, user, ROOT)
 
 
+def narrows_access(etcd: AuthStore, accounts: Mapping[str, Account]) -> bool:
+    """Return whether a user that stays will lose keys that it can read now."""
+    for user, account in accounts.items():
+        if account.admin or user not in etcd.permissions or etcd.is_foreign(user):
+            continue
+        if ROOT in etcd.user_roles.get(user, ()):
+            return True
+        for old in etcd.permissions[user]:
+            if not any(_covers(new, old) for new in account.permissions):
+                return True
+    return False
+
+
+def _covers(new: Permission, old: Permission) -> bool:
+    endless = b"\0"
+    ends_later = new.range_end == endless or endless != old.range_end <= new.range_end
+    return new.key <= old.key and ends_later
+
+
 def plan_enable(etcd: AuthStore) -> Iterator[AuthChange]:
     """Yield the changes that turn authentication on.
 

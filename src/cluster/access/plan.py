@@ -26,6 +26,8 @@ class AccessPlan(msgspec.Struct, frozen=True):
         rejections: the rejected requests, by `AccessRequest.key`.
         enables_next: the next hook will turn authentication on.
         recheck_at: the Unix time at which to plan again without a Juju event, or None.
+        restart: a client that can still connect loses keys. etcd checks a watch only when it is
+            created, so the members must restart.
     """
 
     changes: tuple[AuthChange, ...]
@@ -33,6 +35,7 @@ class AccessPlan(msgspec.Struct, frozen=True):
     rejections: Mapping[tuple[int, str], Rejection]
     enables_next: bool = False
     recheck_at: float | None = None
+    restart: bool = False
 
 
 def plan_access(view: AccessView) -> AccessPlan:
@@ -58,6 +61,7 @@ def plan_access(view: AccessView) -> AccessPlan:
     record = structs.replace(record, released=_released(view, record))
 
     changes: list[AuthChange] = []
+    restart = False
     if etcd is not None:
         wanted = accounts.wanted_accounts(view, record)
         passwords = {
@@ -69,6 +73,8 @@ def plan_access(view: AccessView) -> AccessPlan:
         inherited = tuple(user for user in record.inherited if user not in wanted)
         changes = accounts.plan_changes(etcd, wanted, stale, inherited)
         record = structs.replace(record, passwords=passwords, inherited=inherited)
+        released = bool(record.released.keys() - view.record.released.keys())
+        restart = enforced and etcd.enabled and (released or accounts.narrows_access(etcd, wanted))
         if enable:
             changes += accounts.plan_enable(etcd)
         elif view.option is False and etcd.enabled:
@@ -78,7 +84,9 @@ def plan_access(view: AccessView) -> AccessPlan:
     recheck_at = trust.release_time(pins, view.loaded_version) if pins.queued else None
     if enables_next:
         recheck_at = view.now
-    return AccessPlan(tuple(changes), record, admission.rejections, enables_next, recheck_at)
+    return AccessPlan(
+        tuple(changes), record, admission.rejections, enables_next, recheck_at, restart
+    )
 
 
 def _managed_since(view: AccessView) -> float:

@@ -249,6 +249,9 @@ class _Reconcile:
             return
         with self._node.client() as client:
             auth.apply_changes(client, plan.changes, self._passwords)
+        if plan.restart:
+            self._node.peers.request_restart()
+            self._node.schedule_reconcile_exactly(0)
         enabled = any(change.operation is AuthOperation.ENABLE for change in plan.changes)
         if enabled and view.was_enabled:
             cause = "an administrator ran `auth disable`, so every client could use every key"

@@ -9,6 +9,7 @@ from cryptography import x509
 from cluster.model.mode import Mode
 from etcd.server import service
 from hook.context.unit import Node
+from relations.peer.relation import Peers
 
 pytestmark = pytest.mark.slow
 
@@ -36,3 +37,24 @@ def test_restart_is_requested_after_the_crl_is_written(cluster, monkeypatch):
     site.hook()
     site.hook()
     assert len(requests) == 2
+
+
+def test_restart_is_requested_when_an_application_loses_keys(cluster, monkeypatch):
+    site = access_site.Site(cluster, monkeypatch)
+    requests = []
+    monkeypatch.setattr(Peers, "request_restart", lambda _: requests.append(True))
+    tls = site.issue("app")
+    relation = site.request("/app/inner/", tls)
+    site.settle()
+    requests.clear()
+
+    for prefix, expected in (("/app/", 0), ("/other/", 1)):
+        site.request(prefix, tls, relation)
+        site.settle()
+        assert site.access(tls, f"{prefix}key") == "rw"
+        assert len(requests) == expected
+
+    site.unrelate(relation)
+    site.settle()
+    site.hook()
+    assert len(requests) == 2, "the members still trust its certificate"
