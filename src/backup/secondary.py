@@ -114,6 +114,7 @@ def merge_listings(primary: Listing, copy: Listing) -> Listing:
         pins={**copy.pins, **primary.pins},
         copied=frozenset(manifest.id for manifest in copy.manifests),
         secondary_only=frozenset(manifest.id for manifest in alone),
+        encryption={**copy.encryption, **primary.encryption},
         unreadable=primary.unreadable | copy.unreadable,
     )
 

@@ -51,6 +51,9 @@ class Store:
     def with_rate_limit(self, _: float) -> Store:
         return self
 
+    def encrypted_like(self, _: str) -> Store:
+        return self
+
     def check(self) -> str:
         return ""
 
@@ -77,7 +80,7 @@ class Store:
         for entry in self.list(prefix):
             on_entry(entry)
 
-    def mirror(self, _: str, local: pathlib.Path, __: int) -> None:
+    def mirror(self, _: str, local: pathlib.Path, *__: object) -> None:
         for entry in self.list():
             (local / entry.name).write_bytes(self.objects[self._place + entry.name])
 

@@ -23,6 +23,7 @@ from backup.catalog.owner import Heartbeat
 from backup.catalog.pins import BackupPin
 from backup.catalog.signing import Keys
 from backup.remote import lsjson
+from backup.remote.encryption import Encryption
 from machine import files, untrusted
 
 if TYPE_CHECKING:
@@ -35,6 +36,7 @@ _MAX_PROBLEMS = 50  # further problems are only counted
 # The temporary name of owner.json or heartbeat.json during its upload.
 _PARTIAL_OWNER = re.compile(r"((?:owner|heartbeat)\.json)(\.[0-9a-z.]{1,60}\.partial)")
 REVERTED = "reverted-{:x}"  # the name of the object that puts a cluster ID in `Listing.reverted`
+_UNDECRYPTABLE = "it needs an earlier passphrase, in the field previous of backup-passphrase"
 _REVERTED = re.compile(r"reverted-([0-9a-f]{1,16})")
 
 
@@ -78,6 +80,9 @@ class Listing(records.PartlyCompared, frozen=True, dict=True):
         foreign: IDs of the clusters whose backups are not this application's. Retention never
             deletes them. Only `backup.continuity.assessment` sets this and `forked`.
         forked: IDs of the backups on the secondary remote that belong to another history.
+        encryption: how each backup is encrypted, by ID, if that differs from new backups.
+        owner_is_outdated: owner.json is not encrypted like new objects. Nothing else would
+            replace it, so its owner must write it again.
     """
 
     NOT_COMPARED = ("listed_at", "stored_ids", "signers", "written_at")
@@ -106,6 +111,8 @@ class Listing(records.PartlyCompared, frozen=True, dict=True):
     written_at: Mapping[str, float] = msgspec.field(default_factory=dict[str, float])
     foreign: frozenset[int] = frozenset()
     forked: frozenset[str] = frozenset()
+    encryption: Mapping[str, Encryption] = msgspec.field(default_factory=dict[str, Encryption])
+    owner_is_outdated: bool = False
 
     def signer_of(self, manifest: Manifest) -> str:
         """Return the name of the key that a backup claims to be signed with, or ""."""
@@ -120,6 +127,11 @@ class Listing(records.PartlyCompared, frozen=True, dict=True):
     def time_of(self, manifest: Manifest) -> float:
         """Return when a backup was taken, in seconds since the epoch."""
         return self.times.get(manifest.id, manifest.taken_at)
+
+    def encrypted_as(self, wanted: Encryption) -> list[str]:
+        """Return the IDs of the backups with an outdated encryption, oldest first."""
+        listed = self.unreadable.union(m.id for m in self.manifests)
+        return sorted(each for each in listed if self.encryption.get(each) is wanted)
 
     def copy_state(self, wanted: str) -> str:
         """Return the state of a backup's copy on the secondary remote, or "" if it is unknown.
@@ -271,7 +283,7 @@ def build_listing(
     """
     objects = {entry.name: entry for entry in entries}
     clock = max((entry.modified for entry in objects.values()), default=0.0)
-    claimed = objects.pop(catalog_owner.FILE, None) is not None
+    claimed = objects.pop(catalog_owner.FILE, None)
     beat = objects.pop(catalog_owner.HEARTBEAT_FILE, None)
     heartbeat = beat and Heartbeat.from_json(texts.get(beat.name, ""), beat.modified or now)
     found: list[Manifest] = []
@@ -345,7 +357,7 @@ def build_listing(
         frozenset(backup_id for backup_id, (_, valid) in signatures.items() if valid),
         clock,
         owner,
-        claimed,
+        claimed is not None,
         pins,
         unreadable=frozenset(unread),
         heartbeat=heartbeat or Heartbeat(),
@@ -354,7 +366,16 @@ def build_listing(
         reverted=reverted,
         signers=signers,
         written_at=written_at,
+        encryption=_find_outdated(objects),
+        owner_is_outdated=claimed is not None and claimed.encryption is not Encryption.CURRENT,
     )
+
+
+def _find_outdated(objects: Mapping[str, lsjson.RemoteObject]) -> dict[str, Encryption]:
+    """Return `Listing.encryption`. The snapshot counts, because a manifest may be rewritten."""
+    matches = filter(None, map(backup_manifest.FILE.fullmatch, objects))
+    found = ((match[1], objects[match[0]].encryption) for match in matches if match[2] != ".json")
+    return {each: state for each, state in found if state is not Encryption.CURRENT}
 
 
 def _pop_reverted(objects: dict[str, lsjson.RemoteObject]) -> frozenset[int]:
@@ -450,6 +471,8 @@ def _complete_manifest(
     Raises:
         ValueError: the backup is incomplete or unusable.
     """
+    if not objects[name].is_readable:
+        raise _UnreadableError(_UNDECRYPTABLE)
     if name not in texts and objects[name].archive_class:
         raise _UnreadableError(
             f"its manifest is in the storage class {objects[name].archive_class}, which "
@@ -467,6 +490,8 @@ def _complete_manifest(
     stored = objects.get(manifest.file)
     if stored is None:
         raise ValueError(f"its snapshot {manifest.file} is missing")
+    if not stored.is_readable:
+        raise _UnreadableError(_UNDECRYPTABLE)
     if stored.size not in (manifest.stored_size, -1):
         raise ValueError(
             f"its snapshot {manifest.file} has {stored.size} bytes instead of "

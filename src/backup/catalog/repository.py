@@ -27,7 +27,7 @@ from backup.catalog import owner as catalog_owner
 from backup.catalog.listing import Listing
 from backup.catalog.manifest import Manifest
 from backup.catalog.signing import Keys
-from backup.remote import error_map, rclone
+from backup.remote import encryption, error_map, rclone
 from backup.remote.error_map import RemoteError
 from machine import files
 from values.invalid import quote
@@ -105,7 +105,7 @@ class Catalog:
             # time.
             for name in _OWNER_FILES:
                 files.remove(folder / name)
-            self._snapshots.mirror(_METADATA_FILES, folder, backup_manifest.MAX_BYTES)
+            self._snapshots.mirror(_METADATA_FILES, folder, backup_manifest.MAX_BYTES, entries)
             names = {entry.name for entry in entries}
             texts: dict[str, str] = {}
             for path in folder.iterdir():
@@ -115,6 +115,20 @@ class Catalog:
                 else:
                     texts[path.name] = text
         return listing.build_listing(entries, texts, time.time(), self._keys)
+
+    def check_passphrases(self, known: Collection[str]) -> None:
+        """Check that the remote's passphrases can take the place of those with the `known` keys.
+
+        Raises:
+            RemoteError: of kind PASSPHRASE if they cannot read the newest object, or lack a known
+                passphrase that an older object needs.
+        """
+        if any(each.key in known and not each.is_readable for each in self._snapshots.list()):
+            raise RemoteError(
+                error_map.Kind.PASSPHRASE,
+                f"a passphrase is missing: backups in {self.remote.location} still need one that "
+                f"was removed from {encryption.OPTION}. Put it in the secret's field previous",
+            )
 
     def publish(
         self,

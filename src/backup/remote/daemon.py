@@ -16,7 +16,7 @@ import ssl
 import time
 from typing import TYPE_CHECKING
 
-from backup.remote import error_map, rclone
+from backup.remote import encryption, error_map, rclone
 from backup.remote import process as remote_process
 from backup.remote.error_map import RemoteError
 from backup.remote.process import Process
@@ -70,7 +70,7 @@ class Daemon(Process):
             arguments = ["rcd", "--rc-addr", f"{_LOOPBACK}:{self._port}", *rclone.UPLOAD_OPTIONS]
             arguments += ["--rc-no-auth", "--rc-client-ca", ca_path]  # mutual TLS, no password
             arguments += ["--rc-cert", cert_path, "--rc-key", key_path]
-            with self._prepared(arguments, (source, ca, cert, key)) as prepared:
+            with self._prepared(arguments, (source, ca, cert, key), settings.key) as prepared:
                 null = processes.DEVNULL
                 self._process = self._start(*prepared, stdout=null, stderr=null)
         responds = functools.partial(self._call, "rc/noopauth")
@@ -88,8 +88,8 @@ class Daemon(Process):
             "operations/copyfile",
             srcFs=self._source,
             srcRemote=name,
-            dstFs=self.settings.path,
-            dstRemote=target,
+            dstFs=self._root(self.settings.key, encryption.WRITER),
+            dstRemote=encryption.crypt_name(target, self.settings.key),
             _group="uploads",  # otherwise rclone keeps separate statistics for each upload
         )
 

@@ -22,7 +22,8 @@ _DEFAULTS = {
     # such check: it compares sizes in the listing, and verifies the SHA-256 of what it reads.
     # Before an upload, rclone tries to create the bucket, and fails if that is denied. `Remote`
     # lets it do so only once the bucket has turned out to be missing.
-    "s3": {"no_head": "true", "no_check_bucket": "true"},
+    # To store the MD5 of a large file, rclone would read and encrypt it twice.
+    "s3": {"no_head": "true", "no_check_bucket": "true", "disable_checksum": "true"},
     # rclone detects the server's shell and hash commands, then tries to save them to its
     # configuration. Ours is a file in memory, so each save fails after seconds of retries.
     "sftp": {"shell_type": "none", "disable_hashcheck": "true"},

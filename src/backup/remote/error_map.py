@@ -29,6 +29,7 @@ class Kind(enum.Enum):
     CLOCK = "clock"
     FULL = "full"
     CREDENTIALS = "credentials"
+    PASSPHRASE = "passphrase"  # noqa: S105  wrong or missing; never a sign of damage
     CA = "ca"
     NOT_FOUND = "not-found"
     LOST = "lost"
@@ -112,6 +113,7 @@ _CAUSES: tuple[tuple[Kind, str], ...] = (
     (Kind.READ_ONLY, r"read-only|permission denied|MethodNotAllowed|AccessDenied|Forbidden"),
     (Kind.READ_ONLY, _http("403|405")),
     (Kind.CORRUPT, r"corrupted on transfer|failed to authenticate decrypted|bad magic|BadDigest"),
+    (Kind.CORRUPT, r"too short to be encrypted|truncated block header"),
     (Kind.UNREACHABLE, r"connection refused|no such host|no route to host|network is unreach"),
     (Kind.UNREACHABLE, r"dial tcp|server misbehaving|lookup .* on |couldn't connect"),
     (Kind.LOST, r"connection reset|unexpected EOF|\bEOF\b|broken pipe|use of closed network"),

@@ -7,6 +7,7 @@ from typing import Annotated, Any, cast
 
 import msgspec
 
+from backup.remote.encryption import Encryption
 from machine import untrusted
 
 _MAX_ENTRIES = 500_000
@@ -26,12 +27,26 @@ class RemoteObject(msgspec.Struct, frozen=True):
         archive_class: its storage class if that is an archive class, such as Glacier; otherwise
             "". Such an object must be retrieved before it can be read, and keeps its class
             afterwards.
+        key: identifies the passphrase that encrypts it, or is "". `read` does not set it.
+        encryption: what that key means for the remote's passphrases.
     """
 
     name: str
     size: int
     modified: float
     archive_class: str = ""
+    key: str = ""
+    encryption: Encryption = Encryption.CURRENT
+
+    @property
+    def is_readable(self) -> bool:
+        """Whether the remote has the passphrase that this object needs, if it needs one."""
+        return self.encryption is not Encryption.UNKNOWN
+
+    @property
+    def recency(self) -> tuple[float, bool]:
+        """A value that sorts objects from oldest to newest, even if their times are equal."""
+        return self.modified, self.encryption is Encryption.CURRENT
 
 
 def read(raw: bytes, largest: int) -> tuple[RemoteObject, ...]:

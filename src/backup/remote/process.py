@@ -13,7 +13,7 @@ import selectors
 import time
 from typing import TYPE_CHECKING, Any
 
-from backup.remote import cloud_roles, config_text, defaults, error_map
+from backup.remote import cloud_roles, config_text, defaults, encryption, error_map
 from backup.remote.error_map import RemoteError
 from backup.remote.settings import RemoteSettings
 from machine import processes
@@ -34,6 +34,8 @@ _TRUST_ADVICE = (
     "Put the store's CA in the field ca-cert of rclone-config, or in tls-ca-chain of the "
     "s3 relation"
 )
+_obscured: dict[str, str] = {}
+"""The results of `rclone obscure`, which is the only form in which rclone takes a passphrase."""
 # The default upload buffers of these backends would use too much memory.
 _SMALL_BUFFERS = {
     "RCLONE_S3_CHUNK_SIZE": "5Mi",
@@ -86,6 +88,7 @@ class Process:
         on_line: Callable[[bytes], object] | None = None,
         on_stats: Callable[[int], object] | None = None,
         stdout: int = processes.PIPE,
+        key: str = "",
     ) -> bytes:
         """Run rclone until it exits, and return its standard output.
 
@@ -102,10 +105,11 @@ class Process:
                 to a single line.
             on_stats: called once a second with the bytes that rclone has transferred.
             stdout: a file descriptor that receives the output, which is then not returned.
+            key: the key of the passphrase for the paths from `_root`.
         """
         if on_stats:
             arguments = [*arguments, "--stats", "1s", "--stats-log-level", "NOTICE"]
-        with self._prepared(arguments, descriptors) as (command, inherited, environment):
+        with self._prepared(arguments, descriptors, key) as (command, inherited, environment):
             with memory_file("input", data) as stdin:
                 os.lseek(stdin, 0, os.SEEK_SET)
                 process = self._start(command, inherited, environment, stdin=stdin, stdout=stdout)
@@ -211,7 +215,7 @@ class Process:
 
     @contextlib.contextmanager
     def _prepared(
-        self, arguments: list[str], more: tuple[int, ...]
+        self, arguments: list[str], more: tuple[int, ...], key: str = ""
     ) -> Generator[tuple[list[str], tuple[int, ...], dict[str, str]]]:
         """Yield rclone's command line, the descriptors that it inherits, and its environment."""
         settings = self.settings
@@ -219,6 +223,10 @@ class Process:
             self._check_token_destination()
         with contextlib.ExitStack() as stack:
             sections = defaults.with_defaults(settings.sections, settings.environment)
+            if key:
+                is_s3 = settings.store_options.get("type") == "s3"
+                added = encryption.crypt_sections(settings.path, self._obscure(key), is_s3=is_s3)
+                sections = {**sections, **added}
             text = config_text.write(sections)
             config = stack.enter_context(memory_file("rclone", text.encode()))
             descriptors = [config, *more]
@@ -248,6 +256,16 @@ class Process:
                 descriptors.append(held)
                 command += [f"--client-{option}", fd_path(held)]
             yield command + arguments, tuple(descriptors), environment
+
+    def _root(self, key: str, crypt: str) -> str:
+        """Return the rclone path of this folder, through the remote `crypt` if there is a key."""
+        return f"{crypt}:" if key else self.settings.path
+
+    def _obscure(self, key: str) -> str:
+        text = dict(self.settings.passphrases.texts)[key]
+        if text not in _obscured:
+            _obscured[text] = self._run(["obscure", "-"], f"{text}\n".encode()).decode().strip()
+        return _obscured[text]
 
     def _check_token_destination(self) -> None:
         """Raise RemoteError if rclone would send a web identity token to the wrong service."""
@@ -289,7 +307,7 @@ class Process:
                 "In rclone-config, define a remote of type `google cloud storage` with a service "
                 "account, and point backup-remote at that remote",
             )
-        secrets = self.settings.secrets
+        secrets = [*self.settings.secrets, *_obscured.values()]
         error = error_map.to_error(self.location, code, stderr, secrets, listed=listed)
         if "unknown authority" in stderr and not self.settings.ca:
             error.args = (f"{error}. {_TRUST_ADVICE}",)

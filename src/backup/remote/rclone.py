@@ -6,6 +6,9 @@ in a log. Unless the remote needs local files, rclone runs as an unprivileged us
 (`processes.WORKER`), and reaches our files only through inherited descriptors. Memory use does not
 depend on the size of an object, except in `get_bytes` and `list`.
 
+With `backup-passphrase`, every upload is encrypted, and every download is decrypted with the
+passphrase that the object needs. Callers see only the objects' own names and contents.
+
 rclone's MD5 comparison is disabled, because a store with server-side encryption does not use the
 MD5 as its ETag. The charm checks its own SHA-256 instead.
 
@@ -24,27 +27,27 @@ from typing import IO, TYPE_CHECKING
 
 from msgspec import structs
 
-from backup.remote import error_map, lsjson
+from backup.remote import encryption, error_map, objects
 from backup.remote import process as remote_process
 from backup.remote.error_map import RemoteError
-from backup.remote.process import Process
+from backup.remote.objects import Objects
 from machine import files
-from machine.untrusted import InputError
 from machine.waiting import Backoff
 
 if TYPE_CHECKING:
     import pathlib
     from collections.abc import Generator, Sequence
 
+    from backup.remote.lsjson import RemoteObject
+
 Progress = Callable[[int, int], None]
 """Called about once a second with the bytes transferred and the total, or 0 if that is unknown."""
 _Run = Callable[[list[str]], object]
-_MAX_LISTING = 64 << 20  # bytes; about 300,000 objects
+_Download = Callable[[list[str], str], bool]
 # `mirror` fails once this many objects have sent more data than the caller allows.
 _MAX_OVERSIZED = 5
 _ATTEMPTS = 4  # consecutive download attempts without progress
 _MIN_PROGRESS = 1 << 20  # bytes that an attempt must download to count as progress
-_BULK_TIMEOUT = 1800.0  # seconds for a command that makes many small requests
 # Characters of an object's name that are kept in its temporary upload name. rclone's `crypt`
 # backend doubles the length of a name.
 _MAX_NAME_PREFIX = 80
@@ -53,18 +56,23 @@ UPLOAD_OPTIONS = ("--no-check-dest", "--copy-links", *_NO_MD5)
 """Options for every upload. Object names are unique, so the destination need not be checked."""
 _UPLOAD = ("copyto", *UPLOAD_OPTIONS)
 _CREATE_BUCKET = "--s3-no-check-bucket=false"
-_LIST = ("lsjson", "--files-only", "--no-mimetype", "--use-server-modtime")
 # The rclone options that select test objects left by earlier calls of `Remote.check`. Recent test
 # objects are excluded, because another unit may be running a check.
+_PROBE = ".probe-" + "[0-9a-f]" * 16
 _OLD_PROBES = (
-    *("--max-depth", "1", "--include", "/.probe-" + "[0-9a-f]" * 16),
-    *("--min-age", "24h", "--use-server-modtime"),
+    *(f"--include=/{encryption.stored_name(_PROBE, key)}" for key in ("", encryption.ANY_KEY)),
+    *("--max-depth", "2", "--min-age", "24h", "--use-server-modtime"),
 )
 _NO_ACCESS = (error_map.Kind.UNREACHABLE, error_map.Kind.TIMEOUT, error_map.Kind.CA)
-_MAX_BY_NAME = 1000  # up to this many objects are requested by name, without listing their folder
+_MAX_REPLACED = 1000  # entries of `_replaced`
+_replaced: set[tuple[str, str]] = set()
+"""The objects that this process has deleted under all other keys, with their remote's fingerprint.
+
+It saves a listing for each write of an object that changes every few seconds.
+"""
 
 
-class Remote(Process):
+class Remote(Objects):
     """A folder on a remote.
 
     A method raises `RemoteError` if its request fails, unless it says otherwise. The name of an
@@ -83,8 +91,20 @@ class Remote(Process):
 
     def child(self, folder: str) -> Remote:
         """Return the remote for a subfolder."""
-        path = _join(self.settings.path, folder)
+        path = objects.join(self.settings.path, folder)
         return Remote(structs.replace(self.settings, path=path), self._binary, self._client)
+
+    def encrypted_like(self, name: str) -> Remote:
+        """Return this folder, set to encrypt as the object `name` is encrypted, if that exists.
+
+        The author of that object can read what is then written, even without our passphrase.
+        """
+        model = self._find_readable(name) if self.settings.passphrases.texts else None
+        if model is None:
+            return self
+        passphrases = structs.replace(self.settings.passphrases, current=model.key)
+        settings = structs.replace(self.settings, passphrases=passphrases)
+        return Remote(settings, self._binary, self._client)
 
     def check(self) -> str:
         """Test the remote by writing, listing, reading and deleting a small object.
@@ -96,6 +116,7 @@ class Remote(Process):
         Raises:
             RemoteError: the remote is not usable.
         """
+        self._check_crypt_password()  # first, because the test object would hide a wrong password
         name = f".probe-{secrets.token_hex(8)}"
         try:
             self._write_and_read_probe(name)
@@ -164,6 +185,7 @@ class Remote(Process):
         other content.
         """
         total = local.stat().st_size
+        key = self._key
         sent = 0
 
         def report(done: int) -> None:
@@ -178,8 +200,13 @@ class Remote(Process):
                 self._upload(
                     file.fileno(),
                     name,
+                    key,
                     lambda command: self._transfer(
-                        command, lambda: sent, on_stats=report, descriptors=(file.fileno(),)
+                        command,
+                        lambda: sent,
+                        on_stats=report,
+                        descriptors=(file.fileno(),),
+                        key=key,
                     ),
                 )
             except RemoteError as error:
@@ -217,9 +244,13 @@ class Remote(Process):
                         )
                     break
                 except RemoteError as error:
-                    if os.fstat(target.fileno()).st_size - before >= _MIN_PROGRESS:
+                    got = os.fstat(target.fileno()).st_size
+                    if got - before >= _MIN_PROGRESS:
                         attempt = 1
                     if not error.transient or attempt == _ATTEMPTS:
+                        in_last_block = size is not None and size - got <= encryption.BLOCK_BYTES
+                        if in_last_block and self._may_be_damage(error):
+                            raise self._damage_error(name) from error
                         raise
                     time.sleep(Backoff(1.0, 8.0).delay_after(attempt))
             got = os.fstat(target.fileno()).st_size
@@ -239,42 +270,88 @@ class Remote(Process):
         def size() -> int:
             return os.fstat(target.fileno()).st_size
 
-        def download(source: Sequence[str]) -> bool:
-            self._transfer([*command, *source], size, stdout=target.fileno())
+        def download(source: list[str], key: str) -> bool:
+            self._transfer([*command, *source], size, stdout=target.fileno(), key=key)
             return size() > offset
 
         self._download(name, download)
 
-    def _download(self, name: str, download: Callable[[Sequence[str]], bool]) -> None:
+    def _download(self, name: str, download: _Download) -> None:
         """Download an object by its path, or else by selecting it from a listing of its folder.
 
-        rclone sends a HEAD request to learn whether a path is an object. If that request fails for
-        any reason, rclone treats the path as an empty folder, and `cat` succeeds without output.
-        `download` runs `cat` with the given source arguments, and returns whether data came.
+        The listing finds an object that has another key. It is also needed because rclone sends a
+        HEAD request to learn whether a path is an object. If that request fails for any reason,
+        rclone treats the path as an empty folder, and `cat` succeeds without output.
+
+        `download` runs `cat` with the given arguments and key, and returns whether data came.
 
         Raises:
             RemoteError: of kind NOT_FOUND if the object does not exist.
         """
-        if download([self._path(name)]):
-            return
-        if self.find(name) is None:
+        try:
+            if download([self._content_path(name, self._key)], self._key):
+                return
+        except RemoteError as error:
+            if error.kind is not error_map.Kind.NOT_FOUND:
+                raise
+        entry = self._find_readable(name)
+        if entry is None:
             raise RemoteError(
                 error_map.Kind.NOT_FOUND, f"{name} does not exist on {self.location}"
             )
-        download(self._select(name))
+        folder, _, leaf = name.rpartition("/")
+        only = ["--max-depth", "1", "--include", f"/{objects.escape(leaf)}"]
+        download([*only, self._content_path(f"{folder}/", entry.key)], entry.key)
+
+    def _find_readable(self, name: str) -> RemoteObject | None:
+        """Like `find`, but raise RemoteError if the object needs another passphrase."""
+        entry = self.find(name)
+        if entry and not entry.is_readable:
+            raise self._passphrase_error()
+        return entry
+
+    def _may_be_damage(self, error: RemoteError) -> bool:
+        """Return whether an error is how rclone 1.60 reports damage in an encrypted last block.
+
+        A dropped connection gives the same error, but rclone has retried that several times.
+        """
+        is_encrypted = self.settings.is_encrypted or bool(self.settings.passphrases.texts)
+        return is_encrypted and "unexpected EOF" in str(error)
+
+    def _damage_error(self, name: str) -> RemoteError:
+        return RemoteError(
+            error_map.Kind.CORRUPT,
+            f"{name} on {self.location} is damaged, and cannot be decrypted",
+        )
 
     def put_bytes(self, name: str, data: bytes) -> None:
-        """Upload a small object."""
+        """Upload or overwrite a small object."""
+        key = self._key
         # Do not use `rcat`: it omits the Content-MD5 header that buckets with object lock require.
-        self._upload(0, name, lambda command: self._run(command, data=data))
+        self._upload(0, name, key, lambda command: self._run(command, data=data, key=key))
+        if self.settings.passphrases.texts:
+            self._delete_replaced(name, key)
 
-    def _upload(self, descriptor: int, name: str, run: _Run) -> None:
+    def _delete_replaced(self, name: str, key: str) -> None:
+        """Delete what an object held under other keys. If that fails, the newest still counts."""
+        done = self.settings.fingerprint, encryption.stored_name(name, key)
+        if done in _replaced:
+            return
+        if len(_replaced) >= _MAX_REPLACED:
+            _replaced.clear()
+        with contextlib.suppress(RemoteError):
+            with error_map.ignore_protected():
+                self._run(["delete", *self._select(name, other_than=key)])
+            _replaced.add(done)
+
+    def _upload(self, descriptor: int, name: str, key: str, run: _Run) -> None:
         """Call `run` with the command that uploads rclone's file descriptor as an object.
 
         A missing S3 bucket is created, unless the configuration sets `no_check_bucket`.
         """
-        with self._upload_name(name) as upload_name:
-            command = [*_UPLOAD, remote_process.fd_path(descriptor), self._path(upload_name)]
+        with self._upload_name(name, key) as upload_name:
+            target = self._content_path(upload_name, key, encryption.WRITER)
+            command = [*_UPLOAD, remote_process.fd_path(descriptor), target]
             try:
                 run(command)
             except RemoteError as error:
@@ -285,7 +362,7 @@ class Remote(Process):
                 run([*command, _CREATE_BUCKET])
 
     @contextlib.contextmanager
-    def _upload_name(self, name: str) -> Generator[str]:
+    def _upload_name(self, name: str, key: str) -> Generator[str]:
         """Yield the name to upload to, and rename the object to `name` afterwards if necessary.
 
         A temporary name is used if the remote is a local folder, where another user may have
@@ -298,8 +375,10 @@ class Remote(Process):
         upload_name = f"{name[:_MAX_NAME_PREFIX]}.{secrets.token_hex(4)}.partial"
         try:
             yield upload_name
-            move = ["moveto", "--no-check-dest", self._path(upload_name), self._path(name)]
-            self._run(move, timeout=_BULK_TIMEOUT)
+            stored = (
+                self._path(encryption.stored_name(each, key)) for each in (upload_name, name)
+            )
+            self._run(["moveto", "--no-check-dest", *stored], timeout=objects.BULK_TIMEOUT)
         except RemoteError:
             with contextlib.suppress(RemoteError):
                 self.delete(upload_name)
@@ -313,11 +392,16 @@ class Remote(Process):
         """
         data = bytearray()
 
-        def download(source: Sequence[str]) -> bool:
-            data.extend(self._run(["cat", "--count", str(limit), *source]))
+        def download(source: list[str], key: str) -> bool:
+            data.extend(self._run(["cat", "--count", str(limit), *source], key=key))
             return bool(data)
 
-        self._download(name, download)
+        try:
+            self._download(name, download)
+        except RemoteError as error:
+            if self._may_be_damage(error):
+                raise self._damage_error(name) from error
+            raise
         return bytes(data)
 
     def peek(self, name: str, limit: int) -> bytes:
@@ -325,104 +409,22 @@ class Remote(Process):
 
         An empty result does not prove that the object is missing.
         """
-        return self._run(["cat", "--no-traverse", "--count", str(limit), self._path(name)])
-
-    def list(self, prefix: str = "") -> tuple[lsjson.RemoteObject, ...]:
-        """Return all objects below a folder, sorted by name. An absent folder is empty.
-
-        To learn whether a single object exists, use `find`.
-        """
-        return self._list(["--recursive", self._path(prefix)])
-
-    def find(self, name: str) -> lsjson.RemoteObject | None:
-        """Return an object's entry from a listing of its folder, or None if it is not listed.
-
-        A HEAD request would be faster, but rclone reports any failure of it as "no such object".
-
-        Raises:
-            RemoteError: the folder cannot be listed, so the object may exist.
-        """
-        return next(iter(self._list(self._select(name))), None)
-
-    def scan(self, prefix: str, on_entry: Callable[[lsjson.RemoteObject], object]) -> None:
-        """Call `on_entry` for each object below a folder, in any order. An absent folder is empty.
-
-        Unlike `list`, this does not hold the listing in memory, and accepts one of any size.
-
-        Raises:
-            RemoteError: the listing failed, and `on_entry` may have seen only a part of it.
-        """
-        count = 0
-        deadline = time.monotonic() + _BULK_TIMEOUT
-
-        def progress() -> int:
-            """Return the number of entries listed so far, or -1 once the deadline has passed.
-
-            rclone's timeout restarts whenever this value changes. After the deadline the value no
-            longer changes, so the timeout expires.
-            """
-            return count if time.monotonic() < deadline else -1
-
-        def on_line(line: bytes) -> None:
-            nonlocal count
-            if entry := lsjson.read_line(line):
-                count += 1
-                on_entry(entry)
-
-        command = [*_LIST, "--recursive", self._path(prefix)]
-        try:
-            timeout = remote_process.REQUEST_TIMEOUT * 4
-            self._run(command, timeout=timeout, check=progress, on_line=on_line)
-        except InputError as error:
-            raise self._malformed_listing(error) from error
-        except RemoteError as error:
-            if count or not error.folder_absent:
-                raise
-
-    def list_folders(self, depth: int, skipped: str) -> tuple[str, ...]:
-        """Return the subfolders down to `depth` levels. Those named `skipped` are not entered."""
-        command = ["lsf", "--dirs-only", "--recursive", "--max-depth", str(depth)]
-        listed = self._run([*command, "--exclude", f"{skipped}/**", self._path("")])
-        return tuple(line.rstrip("/") for line in listed.decode(errors="replace").splitlines())
-
-    def _list(self, source: Sequence[str]) -> tuple[lsjson.RemoteObject, ...]:
-        try:
-            raw = self._run(
-                [*_LIST, *source], timeout=remote_process.REQUEST_TIMEOUT * 4, limit=_MAX_LISTING
-            )
-            return lsjson.read(raw, _MAX_LISTING)
-        except InputError as error:
-            raise self._malformed_listing(error) from error
-        except RemoteError as error:
-            if error.folder_absent:
-                return ()
-            raise
-
-    def _malformed_listing(self, error: InputError) -> RemoteError:
-        return RemoteError(
-            error_map.Kind.OTHER, f"cannot parse the listing of {self.location}: {error}"
-        )
-
-    def _select(self, name: str) -> Sequence[str]:
-        """Return the arguments that make rclone pick one object from a listing of its folder."""
-        folder, _, leaf = name.rpartition("/")
-        pattern = re.sub(r"([\\*?\[\]{}])", r"\\\1", leaf)
-        return ["--max-depth", "1", "--include", f"/{pattern}", self._path(folder)]
+        path = self._content_path(name, self._key)
+        return self._run(["cat", "--no-traverse", "--count", str(limit), path], key=self._key)
 
     def check_visible(self) -> None:
         """Check that an empty listing really means that the folder is empty.
 
-        `list` also returns nothing for a local folder whose disk is not mounted, and for a `crypt`
-        remote with the wrong password. On other remotes a folder exists only after the first
-        write, so a missing folder is accepted if `check` passes.
+        `list` also returns nothing for a local folder whose disk is not mounted. On other remotes
+        a folder exists only after the first write, so a missing folder is accepted if `check`
+        passes.
 
         Raises:
             RemoteError: the folder may hold objects that cannot be seen.
         """
-        logs: list[str] = []
-        command = ["lsf", "--max-depth", "1", "-vv", self._path("")]
+        self._check_crypt_password()
         try:
-            listed = self._run(command, limit=_MAX_LISTING, on_stderr=logs.append)
+            self._run(["lsf", "--dirs-only", self._path("")])
         except RemoteError as error:
             if not error.folder_absent:
                 raise
@@ -433,15 +435,10 @@ class Remote(Process):
                     "create the folder",
                 ) from error
             self.check()
-        else:
-            if not listed.strip() and "undecryptable" in logs[0]:
-                raise RemoteError(
-                    error_map.Kind.CONFIG,
-                    "the password in rclone-config cannot decrypt the file names in "
-                    f"{self.location}. Check the password",
-                )
 
-    def mirror(self, pattern: str, local: pathlib.Path, largest: int) -> None:
+    def mirror(
+        self, pattern: str, local: pathlib.Path, largest: int, listed: Sequence[RemoteObject]
+    ) -> None:
         """Copy the new and changed small objects of this folder to a local directory.
 
         An object that cannot be read is skipped, but a failure that affects all objects raises an
@@ -452,7 +449,18 @@ class Remote(Process):
             local: the destination. It is made world-writable, so its parent must be private. Files
                 whose objects were deleted from the remote are not removed.
             largest: objects of more bytes than this are skipped, whatever size the listing shows.
+            listed: the result of `list`, which tells the keys that are in use.
         """
+        # An object may exist under two keys, so copy from the key that was used last at the end.
+        newest = {each.key: each for each in sorted(listed, key=lambda each: each.recency)}
+        for entry in sorted(newest.values(), key=lambda each: each.recency):
+            if entry.is_readable:
+                self._mirror_key(pattern, local, largest, entry.key)
+        unreadable = {each.name for each in listed if not each.is_readable}
+        for name in unreadable.intersection(os.listdir(local)):
+            files.remove(local / name)
+
+    def _mirror_key(self, pattern: str, local: pathlib.Path, largest: int, key: str) -> None:
         oversized: list[str] = []
         while len(oversized) < _MAX_OVERSIZED:
             command = ["copy", "--max-depth", "1", "--max-size", str(largest), *_NO_MD5]
@@ -461,7 +469,7 @@ class Remote(Process):
                 command += ["--filter", f"- /{name}"]
             command += ["--filter", f"+ /{pattern}", "--filter", "- *"]
             try:
-                too_large = self._mirror(command, local, largest)
+                too_large = self._mirror(command, local, largest, key)
             except RemoteError as error:
                 if error.kind is not error_map.Kind.ARCHIVED:
                     raise
@@ -481,10 +489,21 @@ class Remote(Process):
         The download times out only when no data arrives. If `local` already holds a file of more
         than `largest` bytes, the size limit is raised to that file's size.
         """
-        command = ["copy", "--transfers", "8", *_NO_MD5, *_named_on_stdin(names)]
+        self._get_all(names, local, largest, self._key)
+        missing = [name for name in names if not (local / name).exists()]
+        others = self._list_keys("") - {self._key} if missing else set[str]()
+        readable = others.intersection(("", *self.settings.passphrases.keys))
+        for key in sorted(readable):
+            self._get_all(missing, local, largest, key)
+            missing = [name for name in missing if not (local / name).exists()]
+        if missing and others != readable:
+            self._find_readable(missing[0])  # The caller would take it for damaged.
+
+    def _get_all(self, names: Sequence[str], local: pathlib.Path, largest: int, key: str) -> None:
+        command = ["copy", "--transfers", "8", *_NO_MD5, *objects.named_on_stdin(names)]
         largest = max([largest, *(path.stat().st_size for path in local.iterdir())])
         if names and (
-            too_large := self._mirror(command, local, largest, "\n".join(names).encode())
+            too_large := self._mirror(command, local, largest, key, "\n".join(names).encode())
         ):
             raise RemoteError(
                 error_map.Kind.CORRUPT, f"{too_large} on {self.location} is larger than expected"
@@ -504,16 +523,18 @@ class Remote(Process):
             return
         command = ["copy", "--transfers", "8", "--no-check-dest", *_NO_MD5]
         command += ["--files-from-raw", "-"]
+        target = self._content_path("", self._key, encryption.WRITER)
         with files.open_directory(local) as folder:
             self._run(
-                [*command, remote_process.fd_path(folder), self._path("")],
+                [*command, remote_process.fd_path(folder), target],
                 "\n".join(names).encode(),
-                _BULK_TIMEOUT,
+                objects.BULK_TIMEOUT,
                 descriptors=(folder,),
+                key=self._key,
             )
 
     def _mirror(
-        self, command: list[str], local: pathlib.Path, largest: int, data: bytes = b""
+        self, command: list[str], local: pathlib.Path, largest: int, key: str, data: bytes = b""
     ) -> str:
         """Run one rclone copy command that downloads objects to `local`.
 
@@ -531,11 +552,12 @@ class Remote(Process):
             with files.open_directory(local) as folder:
                 os.fchmod(folder, 0o777)
                 self._run(
-                    [*command, self._path(""), remote_process.fd_path(folder)],
+                    [*command, self._content_path("", key), remote_process.fd_path(folder)],
                     data,
                     timeout=remote_process.REQUEST_TIMEOUT * 4,
                     check=check,
                     descriptors=(folder,),
+                    key=key,
                 )
         except _OversizedError as error:
             return str(error)
@@ -546,56 +568,26 @@ class Remote(Process):
                     f"cannot read {self.location}: this unit's disk is full, or the remote's "
                     "quota is used up",
                 ) from error
+            # A segment is large enough for its connection to drop, so its caller must judge that.
+            damaged = not data and self._may_be_damage(error)
+            damaged = damaged or error.kind is error_map.Kind.CORRUPT
+            # If the operator's `crypt` leaves names in clear, only this shows a wrong password.
+            crypt = self.settings.sections.get(self.settings.crypt_remote, {})
+            clear_names = crypt.get("filename_encryption") == "off"
+            if damaged and clear_names and not data and not any(local.iterdir()):
+                raise self._crypt_password_error() from error
             # Ignore failures that affect only some of the objects.
-            some = error.kind in (error_map.Kind.NOT_FOUND, error_map.Kind.CORRUPT)
+            some = damaged or error.kind is error_map.Kind.NOT_FOUND
             if not some and not (error.protected and any(local.iterdir())):
                 raise
         return ""
 
-    def delete(self, name: str) -> bool:
-        """Delete an object. Return False if it did not exist.
+    def _content_path(self, name: str, key: str, crypt: str = encryption.READER) -> str:
+        """Return the path through which rclone reads or writes an object's content.
 
-        Raises:
-            RemoteError: the object may still exist.
+        A `name` that is empty or ends in a slash stands for the objects of that folder.
         """
-        try:
-            self._run(["deletefile", self._path(name)])
-        except RemoteError as error:
-            if error.kind is not error_map.Kind.NOT_FOUND:
-                raise
-            if self.find(name) is None:
-                return False
-            # The object exists, so only rclone's HEAD request failed. Delete it through a listing.
-            self._run(["delete", *self._select(name)])
-        return True
-
-    def delete_all(self, names: Sequence[str]) -> None:
-        """Delete objects below this folder in parallel. Missing objects are ignored.
-
-        Raises:
-            RemoteError: some objects may still exist.
-        """
-        if names:
-            listed = "\n".join(names).encode()
-            self._run(["delete", *_named_on_stdin(names), self._path("")], listed, _BULK_TIMEOUT)
-
-    def abort_uploads(self, older: float) -> None:
-        """Abort unfinished multipart uploads on an S3 store.
-
-        A killed rclone leaves their parts behind. The parts appear in no listing, but are billed.
-        Failures are ignored: if the credentials do not allow this, the bucket needs a lifecycle
-        rule instead.
-
-        Args:
-            older: abort only uploads that started at least this many seconds ago.
-        """
-        if self.settings.type != "s3":
-            return
-        with contextlib.suppress(RemoteError):
-            self._run(["backend", "cleanup", self._path(""), "-o", f"max-age={older:.0f}s"])
-
-    def _path(self, name: str) -> str:
-        return _join(self.settings.path, name)
+        return objects.join(self._root(key, crypt), encryption.crypt_name(name, key))
 
 
 class _OversizedError(Exception):
@@ -617,21 +609,3 @@ def _check_sizes(folder: pathlib.Path, largest: int) -> int:
                 path.unlink(missing_ok=True)
                 raise _OversizedError(re.sub(r"\.[0-9a-z]+\.partial$", "", path.name))
     return total
-
-
-def _named_on_stdin(names: Sequence[str]) -> list[str]:
-    """Return the arguments that limit rclone to the objects named on its standard input.
-
-    For a few names, rclone is set to request each object directly. By default it would load the
-    whole folder listing into memory, and an archive that cannot be pruned may have millions of
-    segments. For many names, the listing is used because it takes fewer requests.
-    """
-    by_name = ["--no-traverse", "--checkers", "8"] if len(names) <= _MAX_BY_NAME else []
-    return ["--files-from-raw", "-", *by_name]
-
-
-def _join(path: str, name: str) -> str:
-    name = name.strip("/")
-    if not name:
-        return path
-    return path + name if path.endswith((":", "/")) else f"{path}/{name}"

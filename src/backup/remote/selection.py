@@ -3,13 +3,18 @@
 from __future__ import annotations
 
 import enum
+from typing import TYPE_CHECKING
 
 import msgspec
 from msgspec import structs
 
+from backup.remote import encryption
 from backup.remote import settings as remote_settings
 from backup.remote.error_map import RemoteError
 from backup.remote.settings import RemoteSettings
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
 
 
 class RemoteState(enum.Enum):
@@ -65,6 +70,48 @@ def choose(
     return structs.replace(chosen, settings=settings)
 
 
+def encrypt(choices: tuple[Choice, Choice], secret: Mapping[str, str] | None) -> list[Choice]:
+    """Return both remotes with their passphrases. Without those, neither remote is usable.
+
+    `secret` has the fields of `backup-passphrase`. It is None if the option is not set, and empty
+    if the secret cannot be read.
+    """
+    if secret is None or not any(each.settings for each in choices):
+        return list(choices)
+    if secret:
+        try:
+            passphrases = encryption.read_secret(secret)
+        except RemoteError as error:
+            failure = _to_invalid(error)
+        else:
+            return [_with_passphrases(each, passphrases) for each in choices]
+    else:
+        failure = Choice(
+            RemoteState.UNREADABLE,
+            message=f"The secret {encryption.OPTION} cannot be read: grant it to this application",
+        )
+    return [failure if each.settings else each for each in choices]
+
+
+def _with_passphrases(choice: Choice, passphrases: encryption.Passphrases) -> Choice:
+    settings = choice.settings and structs.replace(choice.settings, passphrases=passphrases)
+    return structs.replace(choice, settings=settings)
+
+
+def match_encryption(
+    primary: RemoteSettings | None, copy: RemoteSettings | None
+) -> RemoteSettings | None:
+    """Return the keeper's secondary remote, with the passphrases of its primary remote.
+
+    The keeper stays on its previous primary remote if new settings fail. Its copies must not lose
+    their encryption meanwhile, so the result is None if they would be in clear text.
+    """
+    if primary is None or copy is None:
+        return copy
+    copy = structs.replace(copy, passphrases=primary.passphrases)
+    return None if primary.is_encrypted and not copy.is_encrypted else copy
+
+
 def choose_copy(first: Choice, second: Choice) -> Choice:
     """Return the secondary remote, which receives copies of backups.
 
@@ -77,6 +124,11 @@ def choose_copy(first: Choice, second: Choice) -> Choice:
     if second.settings and first.settings == second.settings:
         sentence = (
             "backup-copy-remote is the same as the primary remote. Set it to a different remote"
+        )
+    if second.settings and not match_encryption(first.settings, second.settings):
+        sentence = (
+            "backup-copy-remote would hold them in clear text, unlike the primary remote. Set "
+            f"{encryption.OPTION}, which encrypts both"
         )
     if first.state is RemoteState.OFF:
         sentence = (
@@ -117,4 +169,8 @@ def _select(
             remote_settings.from_config(path, config or "", limit, environment, ca),
         )
     except RemoteError as error:
-        return Choice(RemoteState.INVALID, message=f"{str(error)[:1].upper()}{str(error)[1:]}")
+        return _to_invalid(error)
+
+
+def _to_invalid(error: RemoteError) -> Choice:
+    return Choice(RemoteState.INVALID, message=f"{str(error)[:1].upper()}{str(error)[1:]}")

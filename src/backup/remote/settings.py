@@ -12,7 +12,8 @@ from typing import TYPE_CHECKING
 from msgspec import structs
 
 import records
-from backup.remote import config_text, credentials, error_map, paths, slips, variables
+from backup.remote import config_text, credentials, encryption, error_map, paths, slips, variables
+from backup.remote.encryption import Passphrases
 from backup.remote.error_map import RemoteError
 from machine import codec, untrusted
 from machine.untrusted import InputError
@@ -50,9 +51,19 @@ class RemoteSettings(records.Redacted, frozen=True):
         upload_headers: HTTP headers for each upload, as pairs of name and value.
         warnings: a message for each setting that was requested but is not applied.
         extra_ca: PEM certificates to trust in addition to the system's CAs, or "".
+        passphrases: from the option `backup-passphrase`.
     """
 
-    REDACTED = ("config", "ca", "extra_ca", "environment", "proxies", "upload_headers", "warnings")
+    REDACTED = (
+        "config",
+        "passphrases",
+        "ca",
+        "extra_ca",
+        "environment",
+        "proxies",
+        "upload_headers",
+        "warnings",
+    )
 
     config: str
     path: str
@@ -63,6 +74,7 @@ class RemoteSettings(records.Redacted, frozen=True):
     upload_headers: tuple[tuple[str, str], ...] = ()
     warnings: tuple[str, ...] = ()
     extra_ca: str = ""
+    passphrases: Passphrases = encryption.NONE
 
     def __post_init__(self) -> None:
         """Normalise the path, and reject settings that cannot work or would expose a secret.
@@ -80,7 +92,10 @@ class RemoteSettings(records.Redacted, frozen=True):
     @property
     def fingerprint(self) -> str:
         """A hash that changes with any setting and reveals none of them."""
-        return hashlib.sha256(self.to_json().encode()).hexdigest()[:16]
+        # Hash only the keys of the passphrases, because SHA-256 would make guessing them cheap.
+        keys = self.passphrases.current, self.passphrases.keys
+        others = structs.replace(self, passphrases=encryption.NONE).to_json()
+        return hashlib.sha256(f"{others}{keys}".encode()).hexdigest()[:16]
 
     @property
     def sections(self) -> config_text.Sections:
@@ -90,7 +105,8 @@ class RemoteSettings(records.Redacted, frozen=True):
     @property
     def secrets(self) -> list[str]:
         """The texts that no error, status or report may repeat."""
-        return list(credentials.find(self._named_values))
+        passphrases = (("passphrase", text) for _, text in self.passphrases.texts)
+        return list(credentials.find((*self._named_values, *passphrases)))
 
     @property
     def _named_values(self) -> list[tuple[str, str]]:
@@ -110,7 +126,7 @@ class RemoteSettings(records.Redacted, frozen=True):
         names: list[str] = []
         while name in remotes and name not in names:
             names.append(name)
-            name = remotes[name].get("remote", "").partition(":")[0]
+            name = paths.remote_name(remotes[name].get("remote", ""))
         return names
 
     @property
@@ -119,6 +135,38 @@ class RemoteSettings(records.Redacted, frozen=True):
         names = self.remote_names
         options: Mapping[str, str] = self.sections[names[-1]] if names else {}
         return {} if options.get("remote") else options
+
+    @property
+    def crypt_remote(self) -> str:
+        """The operator's own `crypt` section through which the objects pass, or ""."""
+        for name in self.remote_names:
+            options = self.sections[name]
+            skips_data = options.get("no_data_encryption", "").lower() in ("true", "t", "1")
+            if options.get("type") == "crypt" and not skips_data:
+                return name
+        return ""
+
+    @property
+    def key(self) -> str:
+        """The key of the passphrase for new objects (see `encryption`), or "".
+
+        The operator's own `crypt` is not wrapped in a second one, which crashes rclone 1.60.
+        """
+        return "" if self.crypt_remote else self.passphrases.current
+
+    @property
+    def is_encrypted(self) -> bool:
+        """Whether new objects are encrypted before they leave the unit."""
+        return bool(self.passphrases.current or self.crypt_remote)
+
+    @property
+    def description(self) -> str:
+        """The remote's path and whether it is encrypted, for the operator."""
+        if self.key:
+            return f"{self.path}, encrypted with {encryption.OPTION}"
+        if self.crypt_remote:
+            return f"{self.path}, encrypted by its crypt remote"
+        return f"{self.path}, not encrypted"
 
     @property
     def uses_google_s3(self) -> bool:

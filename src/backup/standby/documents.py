@@ -21,6 +21,7 @@ if TYPE_CHECKING:
 
 FOLDER = "standby"
 ORDER_FILE = "promoted.json"
+_NOTICE_FILE = "primary.json"
 
 
 class Notice(msgspec.Struct, frozen=True):
@@ -63,7 +64,7 @@ class Documents:
 
     def write_notice(self, notice: Notice) -> None:
         """Replace the primary's notice."""
-        self._write("primary", _NOTICE.to_object(notice))
+        self._write(self._remote, "primary", _NOTICE.to_object(notice))
 
     def read_promotion(self) -> Order | None:
         """Return the record of a promotion, or None if no standby was promoted."""
@@ -71,7 +72,7 @@ class Documents:
 
     def write_promotion(self, order: Order) -> None:
         """Record a promotion, which makes the primary stop."""
-        self._write("promoted", _PROMOTION.to_object(order))
+        self._write(readable_by_primary(self._remote), "promoted", _PROMOTION.to_object(order))
 
     def test_write(self) -> None:
         """Check that an order could be written, without writing it."""
@@ -84,10 +85,18 @@ class Documents:
         except ValueError:
             return None
 
-    def _write(self, kind: str, values: dict[str, Any]) -> None:
+    def _write(self, folder: rclone.Remote, kind: str, values: dict[str, Any]) -> None:
         # Every reader has the first key, however old its export is.
         signed = self._keys.first.sign(kind, {"format": manifest.FORMAT, **values}, time.time())
-        self._remote.put_bytes(f"{kind}.json", manifest.dump_document(signed).encode())
+        folder.put_bytes(f"{kind}.json", manifest.dump_document(signed).encode())
+
+
+def readable_by_primary(folder: rclone.Remote) -> rclone.Remote:
+    """Return the folder of the documents, set to encrypt as the primary does.
+
+    A standby may have a newer passphrase. The primary would not obey an order that it cannot read.
+    """
+    return folder.encrypted_like(_NOTICE_FILE)
 
 
 def find_order(remote: rclone.Remote, record: RoleRecord, keys: Keys) -> str:

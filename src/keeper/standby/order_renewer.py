@@ -63,6 +63,7 @@ def _renew(remote: Remote, primary: str, own: Order) -> None:
     folder = remote.child(primary).child(documents.FOLDER)
     place = hashlib.sha256(folder.location.encode()).hexdigest()[:16]
     saved = SAVED_ORDER.inside(keeper_status.FILE.path.parent, place=place)
+    folder = documents.readable_by_primary(folder)
     found = documents.download_order(remote, primary)
     if documents.parse_unverified_order(found) == own:
         saved.write(found)

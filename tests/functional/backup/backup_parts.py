@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ed25519
 
+from backup.remote import encryption, rclone
 from backup.remote import settings as remote_settings
 from backup.remote.settings import RemoteSettings, S3Settings
 from etcd.server import temporary
@@ -234,6 +235,12 @@ def s3_settings(bucket: str, port: int, ca: str, **changes: str) -> RemoteSettin
         **changes,
     }
     return remote_settings.from_s3(S3Settings(ca_chain=(ca,), **given))
+
+
+def with_passphrase(remote: rclone.Remote, passphrase: str, previous: str = "") -> rclone.Remote:
+    """Return a remote as it is with these fields in the secret `backup-passphrase`."""
+    passphrases = encryption.read_secret({"passphrase": passphrase, "previous": previous})
+    return rclone.Remote(replace(remote.settings, passphrases=passphrases))
 
 
 def cluster(

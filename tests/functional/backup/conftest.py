@@ -178,7 +178,12 @@ def crypt(tmp_path: pathlib.Path) -> rclone.Remote:
     return rclone.Remote(remote_settings.from_config("secret:", config))
 
 
-@pytest.fixture(params=["s3", "swift", "crypt", "local"])
+@pytest.fixture
+def encrypted(s3: rclone.Remote) -> rclone.Remote:
+    return parts.with_passphrase(s3, "a long pass phrase")
+
+
+@pytest.fixture(params=["s3", "swift", "crypt", "local", "encrypted"])
 def any_remote(request: pytest.FixtureRequest) -> rclone.Remote:
     return request.getfixturevalue(request.param)
 

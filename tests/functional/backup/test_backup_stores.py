@@ -43,14 +43,14 @@ def test_mirror_skips_unchanged_files_with_opaque_etags(odd, bucket, tmp_path: p
     far.put_bytes("b.json", b"{}")
     local = tmp_path / "local"
     local.mkdir()
-    far.mirror("*.json", local, 1000)
+    far.mirror("*.json", local, 1000, far.list())
     first = {path.name: path.stat().st_ino for path in local.iterdir()}
     assert first.keys() == {"a.json", "b.json"}
     listed = round(far.list()[0].modified * 1000) * 10**6
     # The test server reports two different modification times.
     os.utime(local / "a.json", ns=(listed, listed))
     far.put_bytes("b.json", b"{ }")
-    far.mirror("*.json", local, 1000)
+    far.mirror("*.json", local, 1000, far.list())
     assert (local / "b.json").read_bytes() == b"{ }"
     assert (local / "a.json").stat().st_ino == first["a.json"]
 

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from backup.catalog.repository import Catalog
-from backup.remote import rclone
+from backup.remote import objects, rclone
 from backup.remote import settings as remote_settings
 from backup.remote.error_map import RemoteError
 from backup.remote.settings import S3Settings
@@ -188,7 +188,7 @@ def test_single_endless_manifest_is_rejected(store):
 
 
 def test_oversized_listing_is_rejected(store, monkeypatch):
-    monkeypatch.setattr(rclone, "_MAX_LISTING", 10_000)
+    monkeypatch.setattr(objects, "_MAX_LISTING", 10_000)
     for number in range(100):
         store.objects[named(number)] = replace(MANIFEST).to_json().encode()
     with pytest.raises(RemoteError, match="more than 10000 bytes"):

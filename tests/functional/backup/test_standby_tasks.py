@@ -14,7 +14,7 @@ import pytest
 from backup import keeper_status
 from backup.catalog.repository import Catalog
 from backup.catalog.signing import Keys
-from backup.remote import rclone
+from backup.remote import objects, rclone
 from backup.remote import settings as remote_settings
 from backup.standby import credentials
 from backup.standby import follower as followers
@@ -265,7 +265,7 @@ def test_standby_follows_the_index_without_listing(site, standby, monkeypatch):
     site.start_archiver(site.back_up())
     site.wait_archived(site.online.put("/second", "x"))
     standby.follow()
-    monkeypatch.delattr(rclone.Remote, "scan")
+    monkeypatch.delattr(objects.Objects, "scan")
     site.wait_archived(last := site.online.put("/third", "x"))
     assert (standby.follow(), standby.tasks.status.revision) == ("", last)
 

@@ -13,7 +13,7 @@ from store_proxy import Refusal
 from backup.catalog import pins
 from backup.catalog.repository import Catalog
 from backup.pitr import archive
-from backup.remote import rclone
+from backup.remote import objects, rclone
 from backup.remote import settings as remote_settings
 from backup.remote.error_map import Kind, RemoteError
 from relations import s3
@@ -326,7 +326,7 @@ def test_equivalent_spellings_of_remote_find_the_same_backups(remote, bucket, ba
 
 @slow
 def test_archive_beyond_the_listing_limit_is_read_and_pruned(remote, root, monkeypatch):
-    monkeypatch.setattr(rclone, "_MAX_LISTING", 10_000)
+    monkeypatch.setattr(objects, "_MAX_LISTING", 10_000)
     monkeypatch.setattr(archive, "NEWEST_LISTED", 20)
     monkeypatch.setattr(archive, "OLDEST_LISTED", 5)
     segments = [archive.Segment(7, n, n, n, n + 1, "0" * 32) for n in range(1, 101)]

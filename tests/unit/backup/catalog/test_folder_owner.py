@@ -153,7 +153,7 @@ def test_new_owner_is_read_without_modification_times(
     class Dateless(memory_store.Store):
         """Skip files of the same size, as rclone does with WebDAV."""
 
-        def mirror(self, _, local, __):
+        def mirror(self, _, local, *__):
             for entry in self.list():
                 path = local / entry.name
                 if not path.exists() or path.stat().st_size != entry.size:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from backup.pitr import archive
-from backup.remote import error_map, rclone
+from backup.remote import error_map, lsjson, rclone
 from backup.remote import process as remote_process
 from backup.remote import settings as remote_settings
 from backup.remote.error_map import RemoteError
@@ -23,6 +23,7 @@ for part in 1 2 3 4 5 6; do
     {work}
 done
 """
+LISTED = [lsjson.RemoteObject("a.json", 1, 1.0)]
 
 
 @pytest.fixture
@@ -60,13 +61,13 @@ def test_get_all_keeps_larger_existing_files(slow, tmp_path):
 
 def test_mirror_waits_while_objects_arrive(slow, tmp_path):
     """Actions download all manifests, so a fixed timeout would block listing and restoring."""
-    slow('echo more >"$target/$part.json"').mirror("*.json", tmp_path / "got", 1000)
+    slow('echo more >"$target/$part.json"').mirror("*.json", tmp_path / "got", 1000, LISTED)
     assert len(list((tmp_path / "got").iterdir())) == 6
 
 
 def test_mirror_times_out_if_data_arrives_too_slowly(slow, tmp_path):
     with pytest.raises(RemoteError, match="did not respond"):
-        slow('printf x >>"$target/a.json"').mirror("*.json", tmp_path / "got", 1000)
+        slow('printf x >>"$target/a.json"').mirror("*.json", tmp_path / "got", 1000, LISTED)
 
 
 def test_get_all_times_out_without_progress(slow, tmp_path):
@@ -87,14 +88,14 @@ def test_mirror_fails_if_new_objects_are_unreadable(scripted, tmp_path, stderr, 
     (tmp_path / "got" / "a.json").write_text("read before")
     remote = scripted(f"#!/bin/sh\necho '{stderr}' >&2; exit 1")
     with pytest.raises(RemoteError) as refused:
-        remote.mirror("*.json", tmp_path / "got", 1000)
+        remote.mirror("*.json", tmp_path / "got", 1000, LISTED)
     assert refused.value.kind is kind
 
 
 def test_mirror_skips_one_forbidden_object(scripted, tmp_path):
     (tmp_path / "got" / "a.json").write_text("read before")
     remote = scripted("#!/bin/sh\necho 'AccessDenied: b.json' >&2; exit 1")
-    remote.mirror("*.json", tmp_path / "got", 1000)
+    remote.mirror("*.json", tmp_path / "got", 1000, LISTED)
     assert (tmp_path / "got" / "a.json").read_text() == "read before"
 
 

@@ -91,7 +91,12 @@ def test_google_s3_is_found_below_other_remotes():
 def test_defaults_do_not_override_the_configuration():
     sections = config_text.read(CONFIG + "[own]\nshell_type=unix\ntype=sftp")
     assert defaults.with_defaults(sections) == {
-        "aws": {"type": "s3", "no_head": "true", "no_check_bucket": "true"},
+        "aws": {
+            "type": "s3",
+            "no_head": "true",
+            "no_check_bucket": "true",
+            "disable_checksum": "true",
+        },
         "box": {"type": "sftp", "shell_type": "none", "disable_hashcheck": "true"},
         "vault": {"type": "crypt", "remote": "aws:b"},
         "own": {"type": "sftp", "shell_type": "unix", "disable_hashcheck": "true"},
