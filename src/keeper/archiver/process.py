@@ -36,7 +36,7 @@ from backup import archiver_status, keeper_files, source
 from backup.pitr import archive, journal
 from backup.remote.error_map import RemoteError
 from cluster.maintenance import blocking
-from etcd.changelog import auth, leases, segment
+from etcd.changelog import auth, last_write, leases, segment
 from etcd.changelog.events import OversizedError
 from etcd.changelog.segment import SegmentWriter
 from keeper.archiver import backlog, hasher, poller, start
@@ -281,9 +281,28 @@ class Archiver:
                     found[0].name,
                 )
                 self._remote.delete([found.pop(0)])
+        if not waiting and self._is_other_history(found, folder):
+            log.warning("The archive ends with writes that the cluster lacks. Not continuing them")
+            return ArchivePosition()
         for each in waiting[-1:]:
             self._track_unrecorded(self._spool.folder / each.name)
         return start.find_end([*found, *waiting], self._base)
+
+    def _is_other_history(self, newest_first: list[archive.Segment], folder: pathlib.Path) -> bool:
+        """Return whether the cluster has another write at the archive's last revision.
+
+        A first segment records no predecessor, so a restore could not notice that joint.
+        """
+        last = next((each for each in newest_first if not each.is_empty), None)
+        if last is None or last.last > self._client.revision():
+            return False
+        folder.mkdir(mode=0o700, exist_ok=True)
+        try:
+            intact = self._remote.download_intact([last], folder)
+            write = last_write.read_segment(folder / last.file) if intact else None
+        finally:
+            shutil.rmtree(folder, ignore_errors=True)
+        return write is not None and last_write.is_contradicted(self._client, last.last, write)
 
     def _track_unrecorded(self, path: pathlib.Path) -> None:
         """Fetch the TTLs that the previous archiver could not read for its last segment."""

@@ -171,6 +171,11 @@ def diverge(site, base, *, hidden: bool) -> list[Segment]:
     return [each for each in archive.list_segments() if each not in first and not each.is_empty]
 
 
+def test_new_archiver_does_not_continue_another_history(site):
+    diverge(site, site.back_up(verified=True), hidden=False)
+    assert list(restored(site, {"time": "latest"}).values()) == ["second"] * 6
+
+
 def test_two_histories_are_never_mixed(site, tmp_path):
     base = site.back_up(verified=True)
     second = diverge(site, base, hidden=True)

@@ -92,7 +92,7 @@ def test_report_contains_no_etcd_key_or_secret(cluster: Cluster, tmp_path):
 
 
 def test_restore_shows_progress_bar_on_terminal(cluster: Cluster):
-    command = ["etcd-admin", "restore", "latest", "--yes", "--wait"]
+    command = ["etcd-admin", "restore", "--time", "latest", "--yes", "--wait"]
     spawn = f"import pty, sys; sys.exit(bool(pty.spawn({command})))"
     screen = cluster.shell(UNIT, f"python3 -c {shlex.quote(spawn)}")
     assert re.search(rf"\[#*\.*\] Downloading the backup: {FIGURES}", screen)

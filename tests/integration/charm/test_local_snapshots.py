@@ -46,7 +46,7 @@ def test_deleted_and_compacted_key_comes_back(cluster: Cluster):
     assert taken["id"] in cluster.shell(leader, f"etcd-admin backup verify {taken['id']}")
 
     cluster.put("precious", "overwritten")
-    snapshots.restore_and_expect(cluster, "precious", "still here", backup_id="latest")
+    snapshots.restore_and_expect(cluster, "precious", "still here", backup_id=taken["id"])
     newest, previous = snapshots.await_count(cluster, leader, 2)
     assert previous["id"] == taken["id"] and newest["generation"] == taken["generation"] + 1
     assert newest["id"] in cluster.shell(leader, "etcd-admin backup list")

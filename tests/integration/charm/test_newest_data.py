@@ -58,12 +58,12 @@ def test_command_in_status_restores_every_archived_write(cluster):
     cluster.lose_every_machine()
     (unit,) = cluster.units()
     message = cluster.says(unit, "/leader restore", 400)
-    plain = cluster.run("restore", backup_id="latest", dry_run=True).results
+    stopped = cluster.refusal("restore", backup_id="latest")
 
     cluster.juju.cli(*preview_restore(cluster, message))
 
     assert count_keys(cluster.wait_healthy(1), "/archived/") == KEYS
-    assert int(plain["left-out"]) >= KEYS and "time=latest" in plain["warning"]
+    assert "time=latest" in stopped
 
 
 def test_reverted_cluster_leaves_its_backups_alone_until_restored(cluster):

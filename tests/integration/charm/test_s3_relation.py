@@ -246,7 +246,8 @@ def test_damaged_backups_are_reported(
         assert broken in one_sentence(cluster.refusal("restore", backup_id=broken))
         assert broken in one_sentence(cluster.refusal("verify-backup", backup_id=broken))
     assert "damaged" in one_sentence(cluster.refusal("verify-backup", backup_id=altered))
-    cluster.run("restore", backup_id=altered)  # The units detect the damage before etcd stops.
+    # Nothing makes the leader read it now. The units detect the damage before etcd stops.
+    cluster.run("restore", backup_id=altered, allow_empty=True)
     leader = cluster.leader()
     eventually(
         lambda: "was cancelled" in cluster.units()[leader].workload_status.message, timeout=180

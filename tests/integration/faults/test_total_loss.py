@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Callable, Iterator
 
 import bucket
@@ -74,7 +75,9 @@ def test_backup_of_another_application_needs_explicit_restore(
     wait_for_message(new, "Not bootstrapped")
     bucket.use(new.juju, address, new.app)
     wait_for_message(new, "none verified", "blocked")
-    answer = new.run("restore", backup_id="proven").results["message"]
+    stopped = new.refusal("restore", backup_id="proven")  # The unverified backup is newer.
+    (verified,) = re.findall(r"backup-id=(\S+)", stopped)
+    answer = new.run("restore", backup_id=verified).results["message"]
     assert "not signed" in answer
     new.wait_healthy(UNITS)
     assert new.get("kept") == "proven"
@@ -127,7 +130,7 @@ def test_one_lost_disk_does_not_trigger_restore(
     assert cluster.get("kept") == "later"
 
 
-def test_total_loss_restores_verified_backup(cluster: Cluster):
+def test_total_loss_restores_the_newest_backup(cluster: Cluster):
     cluster.lose_every_machine()
     cluster.wait_healthy(UNITS, timeout=420)
-    assert cluster.get("kept") == "proven"
+    assert cluster.get("kept") == "later"
