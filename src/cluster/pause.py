@@ -33,7 +33,7 @@ _ROLL = "restart the members one at a time"
 
 WOULD: Mapping[Rule, str] = {
     bootstrap.bootstrap_again: "bootstrap the cluster again",
-    bootstrap.recover_from_backup: "restore the newest verified backup",
+    bootstrap.recover_from_backup: "restore the newest stored data",
     local_member.stop_for_recovery: _RECOVER,
     local_member.start: _START,
     local_member.retry_start: _START,

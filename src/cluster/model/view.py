@@ -462,7 +462,7 @@ class Policy(msgspec.Struct, frozen=True):
         quorum_wait: how long a quorum may fail to respond before it counts as lost.
         join_limit: how often in an hour a unit may fail to join, or have its data replaced.
         recover_quorum_loss: recover from a surviving disk automatically.
-        recover_total_loss: recover from the newest verified backup automatically.
+        recover_total_loss: recover from the newest stored data automatically.
         recover_nospace: the keeper frees space and disarms NOSPACE automatically.
         upgrades: which upgrades start automatically: `patch`, `minor` (and patch) or `none`.
         take_over: wait for a takeover instead of bootstrapping a cluster.
@@ -548,7 +548,7 @@ class View(msgspec.Struct, frozen=True, dict=True):
         timers: the wall-clock start time of each running timer; see `Plan.timers`. The caller
             stores them between hooks.
         recover: the unit whose data an operator has chosen with `recover`, or None.
-        newest_backup: the newest verified backup, with `first_revision` set to the highest
+        newest_backup: the newest stored data, with `first_revision` set to the highest
             revision that any backup records. None if there is none or the remote was not checked.
         bootstrap_blocker: why an empty cluster must not be bootstrapped, judging by the backups on
             the remote. It is "" if they give no such reason.

@@ -101,7 +101,7 @@ def recover_from_survivor(view: View) -> Steps | None:
 
 
 def recover_from_backup(view: View) -> Steps | None:
-    """Propose the newest verified backup if all data is lost and `recover-total-loss` is on."""
+    """Propose the newest stored data if all data is lost and `recover-total-loss` is on."""
     if not view.policy.recover_total_loss or view.newest_backup is None:
         return None
     if not quorum_loss.all_data_lost(view) or not queries.ready_initial_members(view):

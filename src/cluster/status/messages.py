@@ -520,7 +520,7 @@ def _describe_suspected_data_loss(view: View) -> str:
 def _describe_data_loss(view: View) -> Status:
     headline = "No unit has the cluster's data"
     if view.policy.recover_total_loss and view.newest_backup and not view.mode.paused:
-        return State.RECOVERING, f"{headline}. Restoring the newest verified backup"
+        return State.RECOVERING, f"{headline}. Restoring the newest stored data"
     if view.disk.stray and view.leader:
         restore = wording.action_command(
             view, f"restore path={shlex.quote(view.disk.stray)} dry-run=true"

@@ -185,7 +185,7 @@ REASONS: Mapping[str, Reason] = {
             "Preparing the recovery from …",
             "Recovery is waiting for …",
             "Recovering the cluster from the data of …",
-            "No unit has the cluster's data. Restoring the newest verified backup",
+            "No unit has the cluster's data. Restoring the newest stored data",
             "Recovering from the attached disks…",
             "A majority of members was removed. Recovering",
             "A majority of members was removed. Recovering. Waiting for …",

@@ -300,6 +300,8 @@ class Archiver:
         try:
             intact = self._remote.download_intact([last], folder)
             write = last_write.read_segment(folder / last.file) if intact else None
+        except errors.ArchiveError:  # No restore can replay such a segment either.
+            return False
         finally:
             shutil.rmtree(folder, ignore_errors=True)
         return write is not None and last_write.is_contradicted(self._client, last.last, write)

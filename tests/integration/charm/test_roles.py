@@ -127,7 +127,7 @@ def test_recovery_first_looks_for_a_promotion(sites, etcd_charm):
     revision = sites.second.status("second/0")["header"]["revision"]
     sites.remove(sites.second)
     sites.primary.run("reinstate", confirm=True, force=True)
-    sites.primary.says("etcd/1", "would restore the newest verified backup")
+    sites.primary.says("etcd/1", "would restore the newest stored data")
     assert promote(third) > revision
     sites.juju.config("etcd", {"paused": False})
     sites.primary.says("etcd/1", "the standby third")
