@@ -88,6 +88,7 @@ class Status(msgspec.Struct, frozen=True):
         local_error: why the last attempt at a local snapshot failed, or "".
         local_stuck: that failure is lasting, so it shows in the unit's status.
         listed_at: when the running keeper last listed the remote and compared it with the cluster.
+        clear_text: the number of backups that are not encrypted, although new ones are.
     """
 
     at: float = 0.0
@@ -135,6 +136,7 @@ class Status(msgspec.Struct, frozen=True):
     local_stuck: bool = False
     least_overdue: int = 0
     listed_at: float = 0.0
+    clear_text: int = 0
 
     def to_json(self) -> str:
         """Return the content of the status file."""

@@ -45,6 +45,13 @@ def check_machine(unit: str) -> Iterator[Advisory]:
             f"no local snapshot can be taken: {status.local_error}",
             "The charm keeps trying, so fix the cause",
         )
+    if status.clear_text and status.role != "off":
+        yield Advisory(
+            Topic.CLEAR_TEXT,
+            f"earlier backups still in clear text: {status.clear_text}",
+            "They expire as usual. To delete them sooner, find them with "
+            f"{juju_run.quoted(unit, 'list-backups')}",
+        )
     report = maintenance_store.REPORT.read()
     if maintenance_messages.needs_operator(report) and not report.full:
         yield Advisory(

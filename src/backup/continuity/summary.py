@@ -6,6 +6,8 @@ from typing import TYPE_CHECKING
 
 from msgspec import structs
 
+from backup.remote.encryption import Encryption
+
 if TYPE_CHECKING:
     from backup.catalog.manifest import Manifest
     from backup.continuity.assessment import Assessment
@@ -32,6 +34,7 @@ def summarise(status: Status, found: Assessment, now: float) -> Status:
         listed_at=listing.listed_at or now,
         count=len(listing.manifests),
         unsigned=len(listing.manifests) - len(listing.authentic),
+        clear_text=len(listing.encrypted_as(Encryption.CLEAR)),
         problems=listing.problems,
         write_denial=found.denial,
         mismatch=found.mismatch,

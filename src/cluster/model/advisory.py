@@ -41,6 +41,7 @@ class Topic(enum.Enum):
     SKIPPED_DEFRAG = "skipped-defrag"
     RETAINED_DATA = "retained-data"
     OLD_CA = "old-ca"
+    CLEAR_TEXT = "clear-text"
     OUTDATED = "outdated"
     NEW_RELEASE = "new-release"
     MIXED_VERSIONS = "mixed-versions"

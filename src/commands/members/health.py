@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import pathlib
 import time
 from typing import TYPE_CHECKING
 
@@ -131,7 +132,16 @@ def _describe_backups(config: keeper_files.Config | None, cluster_id: int) -> di
         text = "Scheduled backups to the remote are off" if config.remote else _NO_REMOTE
     archived = archiver_status.FILE.read().summary(now, status) or current.archive_note
     found = {"backups": "; ".join(filter(None, (text, archived)))}
+    if config and (remote := _describe_remotes(config)):
+        found["remote"] = remote
     return found | ({"local-snapshots": local} if local else {})
+
+
+def _describe_remotes(config: keeper_files.Config) -> str:
+    """Return the remotes that the keeper uses, and whether each is encrypted."""
+    paths = (pathlib.Path(each) for each in (config.remote, config.copy) if each)
+    found = filter(None, (keeper_files.REMOTE.at(path).read() for path in paths))
+    return "; copies in ".join(settings.description for settings in found)
 
 
 def _describe_extra(extra: Mapping[str, str]) -> Iterator[str]:

@@ -17,7 +17,7 @@ from backup.pitr.recovery_points import RecoveryPoints
 from commands import etcd_admin
 from commands.backups import history, list_backups
 from commands.framework.result import CommandResult
-from support import fake_host
+from support import fake_host, memory_store
 
 
 def backup(revision: int, taken_at: float) -> Manifest:
@@ -38,7 +38,7 @@ def test_backup_list_has_windows_gaps_and_problems(monkeypatch, tmp_path):
     )
     found = RecoveryPoints(listing, (segment,))
     monkeypatch.setattr(Operations, "recovery_points", lambda *_: found)
-    host = fake_host.create(backups=Operations(object(), "here", None, tmp_path, None))
+    host = fake_host.create(backups=Operations(memory_store.Store(), "here", None, tmp_path, None))
     answer = list_backups.list_backups(host, "")
     records = json.loads(answer.as_results("json")["backups"])
     assert [record["id"] for record in records] == [m.id for m in taken]
@@ -46,6 +46,7 @@ def test_backup_list_has_windows_gaps_and_problems(monkeypatch, tmp_path):
     assert "(revision 10)" in answer.results["recoverable"]
     assert answer.results["recoverable"].endswith("(revision 50), 1 gap")
     assert answer.results["gaps"] and answer.results["problems"] == "a problem"
+    assert answer.results["remote"] == "/store, not encrypted"
 
 
 @pytest.mark.parametrize(("count", "truncated"), [(2, True), (3, False), (4, False)])
