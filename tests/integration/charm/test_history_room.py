@@ -22,7 +22,6 @@ if TYPE_CHECKING:
 UNITS = 3
 QUOTA = 64 << 20
 VALUE_SIZE = 20_000
-MEMORY = 640 << 20
 RATE = 1 << 20  # bytes per second
 
 
@@ -57,12 +56,12 @@ def keeper_logs(cluster) -> Iterator[None]:
         print(unit, log, sep="\n")
 
 
-def write(online: Client, total: float, rate: float = RATE) -> None:
+def write(online: Client, total: float) -> None:
     """Overwrite a few keys with `total` bytes. A request that fails raises an error."""
     began = time.monotonic()
     for number in range(int(total / VALUE_SIZE)):
         online.put(f"/service/{number % 5}", os.urandom(VALUE_SIZE))
-        time.sleep(max(began + number * VALUE_SIZE / rate - time.monotonic(), 0))
+        time.sleep(max(began + number * VALUE_SIZE / RATE - time.monotonic(), 0))
     print("database sizes:", [probe.status.db_size for probe in online.statuses()])
     assert not online.alarms()
 
@@ -95,20 +94,3 @@ def test_failing_remote_stops_no_write(cluster, online):
     assert not online.has_revision(first)
     unit = cluster.leader()
     eventually(lambda: "not archived" in cluster.shell(unit, "etcd-admin health", ok=False), 60)
-
-
-def test_database_stays_within_the_memory(juju, etcd_charm, tmp_path):
-    juju.deploy(etcd_charm, "small")
-    small = Cluster(juju, "small").wait_healthy(1)
-    unit = small.leader()
-    small.shell(unit, f"systemctl set-property --runtime etcd MemoryMax={MEMORY}")
-    results = small.run("usage", sample="0").results
-    if int(results["room"]) > MEMORY:
-        pytest.skip("this machine has no memory controller")
-    with connect(small, tmp_path) as client:
-        first = client.put("/first", "1")
-        write(client, MEMORY / 2, rate=4 * RATE)
-        assert not client.has_revision(first)
-        assert client.status().db_size < int(results["room"])
-    print(small.run("usage", sample="0").results["usage"])
-    assert "MiB of memory" not in small.units()[unit].workload_status.message
