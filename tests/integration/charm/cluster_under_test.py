@@ -131,6 +131,23 @@ class Cluster:
             eventually(lambda: len(it.writes) > 100)  # Make sure that there is data to lose.
             yield it
 
+    @contextlib.contextmanager
+    def restarting(self) -> Iterator[None]:
+        """After the block, wait until every member has restarted and the cluster is healthy."""
+
+        def starts() -> set[str]:
+            return set(self.everywhere("systemctl show etcd --property=InvocationID").values())
+
+        before = starts()
+        yield
+        eventually(lambda: not before & starts(), 300, 5)
+        self.wait_healthy(len(before))
+
+    def revoke(self, common_name: str) -> None:
+        """Revoke a client's certificates, and wait for the rolling restart that follows."""
+        with self.restarting():
+            self.run("revoke-client-certificate", common_name=common_name)
+
     def etcdctl(self, unit: str, command: str, *, endpoints: str = "", ok: bool = True) -> str:
         """Run etcdctl on a unit with the charm's client certificate, and return its output."""
         where = endpoints or "https://127.0.0.1:2379"

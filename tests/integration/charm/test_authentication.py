@@ -140,7 +140,7 @@ def test_check_action_lists_affected_clients(site: Site, patroni: Patroni):
 def test_patroni_switches_credentials(site: Site, patroni: Patroni):
     primary = patroni.primary_identity()
     patroni.switch_credentials(site.issue("patroni", json_gateway=True, prefix="/service/"))
-    site.run("revoke-client-certificate", common_name="postgres")
+    site.revoke("postgres")
     assert site.run("check-authentication").results["affected"] == "alice"
     patroni.await_renewals(3)
     assert patroni.primary_identity() == primary
@@ -164,7 +164,7 @@ def test_certificate_access_limits_are_enforced(site: Site):
     assert [site.access("auditor", key) for key in ("/app/a", "/apple")] == ["r", "denied"]
     site.issue("late", unit=site.follower(), prefix="/late/")
     assert [site.access("late", key) for key in ("/late/a", "/app/a")] == ["rw", "denied"]
-    site.run("revoke-client-certificate", common_name="retired")
+    site.revoke("retired")
     eventually(lambda: site.users() == {"root", "alice", "auditor", "late", "patroni"}, 30)
 
 

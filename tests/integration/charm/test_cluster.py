@@ -130,7 +130,7 @@ def test_revoking_one_certificate_does_not_affect_others(cluster: Cluster, tmp_p
     assert all(serves(cluster, tmp_path / "stays") + serves(cluster, tmp_path / "leaver"))
     table = cluster.run("list-client-certificates").results["certificates"]
     assert "leaver" in table and "believed" in table
-    cluster.run("revoke-client-certificate", common_name="leaver")
+    cluster.revoke("leaver")
     eventually(lambda: not any(serves(cluster, tmp_path / "leaver")), timeout=60)
     assert all(serves(cluster, tmp_path / "stays"))
     text = cluster.run("list-client-certificates", format="json").results["certificates"]

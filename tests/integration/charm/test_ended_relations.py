@@ -122,7 +122,8 @@ def test_db_client_loses_access(cluster, departed):
     )
     eventually(lambda: "BEGIN" in cluster.juju.exec(f"({script}) || true", unit=UNIT).stdout, 60)
     await_access(cluster, "consumer", expected=True)
-    drop(cluster, "db", departed)
+    with cluster.restarting():
+        drop(cluster, "db", departed)
     await_access(cluster, "consumer", expected=False)
 
 

@@ -8,15 +8,6 @@ from cluster_under_test import Cluster, eventually
 
 CURRENT = "/var/lib/etcd/current"
 SNAPSHOT = "/root/by-hand.db"
-STARTED = "systemctl show etcd --property=InvocationID --value"
-
-
-def await_restarts(cluster: Cluster, before: dict[str, str]) -> None:
-    eventually(lambda: not set(cluster.everywhere(STARTED).values()) & {*before.values()}, 300, 5)
-    cluster.wait_healthy(3)
-    eventually(
-        lambda: all("pending" not in u.workload_status.message for u in cluster.units().values())
-    )
 
 
 def restore_by_hand(cluster: Cluster, unit: str) -> None:
@@ -53,19 +44,19 @@ def test_revocation_ends_an_open_watch_and_spares_other_clients(cluster, tmp_pat
         return value in cluster.shell(unit, "sleep 2; cat /root/alice/seen")
 
     eventually(lambda: has_seen("before"))
-    before = cluster.everywhere(STARTED)
     with cluster.writing(tmp_path) as load:
-        cluster.run("revoke-client-certificate", common_name="alice")
-        await_restarts(cluster, before)
+        cluster.revoke("alice")
         cluster.check(3, load)
     assert not any(has_seen("after") for _ in range(5))
     cluster.shell(unit, "systemctl stop alice", ok=False)
 
 
 def test_restart_action_restarts_every_member(cluster):
-    before = cluster.everywhere(STARTED)
-    cluster.run("restart")
-    await_restarts(cluster, before)
+    with cluster.restarting():
+        cluster.run("restart")
+    eventually(
+        lambda: all("pending" not in u.workload_status.message for u in cluster.units().values())
+    )
 
 
 def test_lost_stamp_and_offline_defrag_keep_the_member(cluster):

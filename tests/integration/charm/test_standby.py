@@ -155,7 +155,7 @@ def test_standby_needs_no_export_for_new_certificates(sites: Sites):
     sites.follow("Export the credentials", "Keep the export current")
     assert can_connect(sites.primary, sites.revoked)
     sites.late = sites.certificate("late")
-    sites.primary.run("revoke-client-certificate", common_name="revoked")
+    sites.primary.revoke("revoked")
     eventually(lambda: not can_connect(sites.primary, sites.revoked))
     preview = sites.standby.run("promote", rehearsal=True).results
     assert "export" not in preview.get("warning", "")
@@ -199,7 +199,7 @@ def test_promotion_keeps_clients_and_archived_writes(sites: Sites):
 def test_promotion_keeps_changes_since_the_export(sites: Sites):
     standby = sites.standby
     assert can_connect(standby, sites.late) and not can_connect(standby, sites.revoked)
-    standby.run("revoke-client-certificate", common_name="late")
+    standby.revoke("late")
     eventually(lambda: not can_connect(standby, sites.late))
     sites.assert_serves_old_client(standby)
     assert not any(b"PRIVATE KEY" in path.read_bytes() for path in sites.store.rglob("update.bin"))
