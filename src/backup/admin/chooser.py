@@ -188,7 +188,7 @@ class Chooser:
             cluster_id = choice.choose(points, wanted, self._damaged).base.cluster_id
         segments = points.segments_leading_to(point.revision, cluster_id, at)
         auth = self._read_auth(points, cluster_id, point.revision, at, segments)
-        plan = self._settle(points, Revision(point.revision, cluster_id, auth))
+        plan = self._settle(points, Revision(point.revision, cluster_id, auth, at))
         later = self._count_later(points, plan)
         return RestoreTarget(plan, points, later, at, point.uncertainty, auth)
 

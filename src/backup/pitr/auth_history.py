@@ -142,14 +142,6 @@ def target_at(
     )
 
 
-def last_enabled(backups: Iterable[Manifest], headers: Sequence[segment.Header]) -> bool:
-    """Return whether authentication was enabled when a cluster's auth state was last recorded.
-
-    Both the backups and the segment headers record that state. They must all be of one cluster.
-    """
-    return max(map(_state, _readings(backups, headers)), default=(0, False))[1]
-
-
 def _readings(
     backups: Iterable[Manifest], headers: Sequence[segment.Header]
 ) -> list[segment.AuthReading]:

@@ -55,11 +55,19 @@ class Named(msgspec.Struct, frozen=True):
 
 
 class Revision(msgspec.Struct, frozen=True):
-    """The data at one revision. For the attributes, see `RecoveryPoints.plan_rebuild`."""
+    """The data at one revision.
+
+    Attributes:
+        cluster_id: the cluster that had it, or None for the newest such cluster.
+        auth: the users and roles that the backup should have.
+        at: the Unix time that the operator gave. It decides between two histories that both have
+            the revision.
+    """
 
     revision: int
     cluster_id: int | None = None
     auth: AuthTarget | None = None
+    at: float | None = None
 
 
 Wanted = Newest | Named | Revision
@@ -83,6 +91,8 @@ def choose(points: RecoveryPoints, wanted: Wanted, damaged: Collection[str] = ()
         return RebuildPlan(backup.revision, backup)
     intact = points.without(damaged)
     if isinstance(wanted, Revision):
+        if wanted.at is not None:
+            intact = _cut_after(intact, wanted.at)
         return intact.plan_rebuild(wanted.revision, wanted.cluster_id, wanted.auth)
     backups = _list_sound(points.listing, wanted, damaged)
     if not wanted.replay:
@@ -97,6 +107,20 @@ def find(
     with contextlib.suppress(RecoveryPointError):
         return choose(points, wanted, damaged)
     return None
+
+
+def _cut_after(points: RecoveryPoints, at: float) -> RecoveryPoints:
+    """Return the points without the segments that could replace the one that covers a time."""
+    try:
+        held = points.segment_at(at)
+    except RecoveryPointError:  # The time is that of a backup.
+        return points
+    kept = (
+        each
+        for each in points.segments
+        if each.last < held.last or (each.last == held.last and (held.is_empty or each == held))
+    )
+    return RecoveryPoints(points.listing, tuple(kept))
 
 
 def _list_sound(listing: Listing, wanted: Newest, damaged: Collection[str]) -> list[Manifest]:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import fcntl
+import math
 from typing import TYPE_CHECKING
 
 import errors
@@ -108,7 +109,8 @@ class Mirror:
         headers = [segment_file.read_header_at(self.path / s.name) for s in point.ending[-2:]]
         revisions = (reading.auth_revision for each in headers for reading in each.auth)
         changed = 0 < point.base.auth_revision < max(revisions, default=0)
-        return auth_history.last_enabled([point.base], headers), changed
+        auth = auth_history.target_at(point.revision, math.inf, [point.base], headers)
+        return auth.enabled, changed
 
     def check_leases(self, point: RebuildPlan) -> str:
         """Return a warning about the keys whose TTL would be guessed at a point, or ""."""

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import math
+
 import pytest
 
 from backup.catalog.listing import Listing
@@ -107,11 +109,14 @@ def test_uncertain_auth_state_is_reported_even_if_backup_matches():
     assert auth_history.AuthTarget(3, uncertain=True).remarks(backup(50, 3))
 
 
-def test_last_enabled_returns_the_most_recent_auth_state():
+def test_newest_data_has_the_most_recent_auth_state():
+    def is_enabled(backups, headers):
+        return auth_history.target_at(60, math.inf, backups, headers).enabled
+
     enabled = backup(50, 3, enabled=True)
-    assert auth_history.last_enabled([enabled, backup(50, 3)], [])
-    assert not auth_history.last_enabled([enabled], [header((60, 4, False))])
-    assert not auth_history.last_enabled([], [])
+    assert is_enabled([enabled, backup(50, 3)], [])
+    assert not is_enabled([enabled], [header((60, 4, False))])
+    assert not is_enabled([], [])
 
 
 def test_time_after_archive_suggests_last_restorable_revision():

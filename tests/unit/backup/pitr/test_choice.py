@@ -106,6 +106,13 @@ def test_chain_stays_with_one_archiver():
     assert list(plan.segments) == [each for each in after if not each.is_empty]
 
 
+@pytest.mark.parametrize(("at", "start"), [(2.5, 0), (102.5, 100)])
+def test_time_decides_between_two_histories(at, start):
+    lines = {0: line(20, 30, 40), 100: line(20, 25, 50, 60, start=100)}
+    plan = choose(history(NEW, segments=(*lines[0], *lines[100])), Revision(35, at=at))
+    assert list(plan.segments) == lines[start][:2]
+
+
 @hypothesis.given(
     st.lists(st.lists(st.integers(0, 30), min_size=2, max_size=6).map(sorted), max_size=4),
     st.integers(0, 30),
