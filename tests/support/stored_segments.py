@@ -14,8 +14,9 @@ from support import watch_messages
 class Line:
     """The segments of one archiver. Revision N puts `value` into the key `N`."""
 
-    def __init__(self, store, keys, after: int, value: bytes = b"v", cluster_id: int = 7) -> None:
-        self.store, self.keys, self.value, self.cluster_id = store, keys, value, cluster_id
+    def __init__(self, store, keys, after: int, cluster_id: int = 7, folder: str = "here") -> None:
+        self.store, self.keys, self.value, self.cluster_id = store, keys, b"v", cluster_id
+        self.folder = folder
         self.last, self.until, self.previous = after, float(int(time.time()) - 1000), ""
 
     def add(self, last: int, seconds: float = 10.0) -> Segment:
@@ -31,7 +32,7 @@ class Line:
             times = self.until, self.until + seconds
             made = Segment(self.cluster_id, self.last + 1, last, *times, self.previous[:32])
             made = made.signed(self.keys, time.time())
-            self.store.put_bytes(f"here/archive/{made.name}", path.read_bytes())
+            self.store.put_bytes(f"{self.folder}/archive/{made.name}", path.read_bytes())
         self.last, self.until = last, made.ended
         return made
 

@@ -114,10 +114,10 @@ def test_recovery_without_archive_takes_auth_state_from_newer_unverified_backup(
     )
 
     site.etcdctl("auth", "enable")
-    site.back_up()
+    newer = site.back_up()
     detail, _ = RestoreSources(site.backups).find_recovery_source()
 
-    assert detail.id == verified.id
+    assert detail.id == newer.id != verified.id
     assert stored_auth(site.snapshot_of(detail)) == (True, [b"root"])
 
 

@@ -12,7 +12,6 @@ import errors
 from backup.catalog.manifest import Manifest
 from backup.catalog.repository import Catalog
 from backup.catalog.signing import Keys
-from backup.pitr import archive
 from backup.remote import rclone, selection
 from backup.remote import settings as remote_settings
 from backup.remote.selection import Choice
@@ -23,6 +22,7 @@ from hook.backups.sources import RestoreSources
 from hook.context.settings import Settings
 from support import fake_unit, memory_store
 from support.any_record import replace
+from support.stored_segments import Line
 
 KEYS = Keys().rotated(time.time())
 PEERS = fake_unit.Peers(keys=KEYS)
@@ -81,16 +81,15 @@ def test_recovery_uses_the_verified_backup(ready, tmp_path):
 @pytest.mark.slow
 def test_recovery_includes_archived_changes(ready, tmp_path):
     made = publish(ready, tmp_path, verified=True)
-    recorded = archive.Archive(rclone.Remote(ready.settings), "old")
-    (tmp_path / "segment").write_bytes(b"changes")
-    ranges = ((8, 20), (21, 30), (31, 40))
-    first, second, third = (archive.Segment(1, *n, 1.0, 2.0, "0" * 32) for n in ranges)
-    recorded.remote.put(tmp_path / "segment", first.signed(KEYS, time.time()).name)
+    line = Line(rclone.Remote(ready.settings), KEYS, 7, cluster_id=1, folder="old")
+    line.add(20)
     detail, held = origin(ready, recover=True)
     assert (detail.source, detail.id, detail.revision, held) == ("moment", made.id, 20, "")
     assert isinstance(detail, PointInTime)
-    recorded.remote.put(tmp_path / "segment", second.name)  # an unsigned segment
-    recorded.remote.put(tmp_path / "segment", third.signed(KEYS, time.time()).name)
+    line.keys = Keys().rotated(1.0)  # another application's
+    line.add(30)
+    line.keys = KEYS
+    line.add(40)
     detail, _ = origin(ready, recover=True)
     assert (detail.source, detail.revision) == ("moment", 20)
 
