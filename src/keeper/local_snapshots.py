@@ -1,5 +1,6 @@
 """Takes this unit's local snapshots, and deletes them when they expire or the disk fills.
 
+`keeper.backups.local_policy` decides each step, and this module only observes and performs them.
 A failure shows in `health`. If it lasts, the unit's status gets a note. It never blocks the unit,
 because the operator did not ask for these snapshots.
 """
@@ -7,6 +8,7 @@ because the operator did not ask for these snapshots.
 from __future__ import annotations
 
 import contextlib
+import functools
 import logging
 import math
 import pathlib
@@ -22,12 +24,12 @@ from backup.keeper_status import LocalStatus
 from backup.local import policy
 from backup.local.store import LocalSnapshot, LocalStore
 from backup.remote.error_map import RemoteError
-from cluster.maintenance import room
 from cluster.maintenance.model import Hold
 from etcd.admin import lease_locks
 from etcd.client import metrics
 from etcd.client.api import Client
-from keeper.backups import changes
+from keeper.backups import changes, local_policy
+from keeper.backups.local_policy import Finish, LocalView, Member, Memory, Step
 from keeper.host import REAL, Host
 from keeper.maintenance import store as maintenance_store
 from machine import files
@@ -35,18 +37,12 @@ from machine import files
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from backup.catalog.manifest import Manifest
-    from backup.keeper_files import Config
-    from etcd.client.responses import EndpointStatus
+    from backup.keeper_files import Config, Status
 
 log = logging.getLogger("etcd-keeper")
 
 INTERVAL = 3.0  # seconds between polls; shorter than the time in which a member may start
-_STATUS_INTERVAL = 60.0  # seconds between requests to etcd while no snapshot is due
-_MAX_WAIT = 3600.0  # seconds that a snapshot waits for other work, which may be stuck
-_CHECK_INTERVAL = 3600.0  # the least seconds between two readings of the newest snapshot
 _LASTING = 4  # consecutive failures that a restart of etcd does not explain
-_OPERATIONS = (Hold.RESTORE, Hold.RESTART, Hold.UPGRADE)
 
 
 class _CancelledError(Exception):
@@ -80,13 +76,9 @@ class LocalSnapshots:
         self._clock = host.clock
         self._paths = paths
         self._trigger_hook = trigger_hook
-        self._database_size = 0  # bytes, or 0 if this unit's member is not serving
-        self._progress = schedule.ScheduleProgress()
+        self._memory = Memory()
         self._first_data = changes.FirstData()
         self._announced: set[str] = set()
-        # These times are on the monotonic clock.
-        self._sampled_at = self._measured_at = self._checked_at = -math.inf
-        self._due_since = self._short_since = math.inf
         self.status: LocalStatus | None = None
 
     def poll(self) -> None:
@@ -97,29 +89,103 @@ class LocalSnapshots:
         store = LocalStore(config.data_root)
         status = keeper_status.FILE.at(self._paths.status).read()
         try:
-            self._free_space(config, store)
-            if config.takes_local_snapshots(status):
-                self._take_if_due(config, store)
-            else:
-                self._succeed()
-                if config.remote and status.verified_id and self._may_prune(config):
-                    _delete_superseded(store, self._clock.time())
+            with contextlib.ExitStack() as stack:
+                connect = functools.cache(
+                    lambda: stack.enter_context(self._etcd.connect_local(config))
+                )
+                view = self._observe(config, status, Member(), ())
+                while not isinstance(step := local_policy.next_step(view), Finish):
+                    member = self._perform(step, view, connect)
+                    view = self._observe(config, status, member, (*view.done, type(step)))
+            if step.error:
+                self._fail(step.error, status)
+            elif step.sound:
+                progress = schedule.ScheduleProgress(unchanged_at=step.unchanged_at)
+                self._remember(progress=progress, due_since=math.inf)
+                self.status = LocalStatus()
         except _CancelledError:
             log.info("Cancelled a local snapshot, because an operation on the cluster has begun")
         except (errors.EtcdError, RemoteError, OSError) as error:
             self._fail(error, status)
         self._announce(store)
 
-    def _succeed(self, unchanged_at: float = 0.0) -> None:
-        self._progress = schedule.ScheduleProgress(unchanged_at=unchanged_at)
-        self._due_since = math.inf
-        self.status = LocalStatus()
+    def _observe(
+        self, config: Config, status: Status, member: Member, done: tuple[type[Step], ...]
+    ) -> LocalView:
+        snapshots = tuple(LocalStore(config.data_root).read())
+        last = next((each.manifest for each in snapshots if not each.manifest.damage), None)
+        size, _, free = shutil.disk_usage(config.data_root) if snapshots else (0, 0, 0)
+        takes = config.takes_local_snapshots(status)
+        view = LocalView(
+            now=self._clock.time(),
+            uptime=self._clock.monotonic(),
+            config=config,
+            status=status,
+            hold=self._read_hold(),
+            token=self._etcd.served_token(config) if takes else None,
+            snapshots=snapshots,
+            disk_size=size,
+            disk_free=free,
+            memory=self._memory,
+            member=member,
+            awaits_keys=last is not None and self._first_data.is_awaited(last),
+            first_data_at=self._first_data.unsaved_since(last) if last else 0.0,
+            done=done,
+        )
+        since = min(self._memory.short_since, view.uptime)
+        self._remember(short_since=since if view.is_short else math.inf)
+        return structs.replace(view, memory=self._memory)
 
-    def _fail(self, error: Exception, before: keeper_files.Status) -> None:
+    def _perform(self, step: Step, view: LocalView, connect: Callable[[], Client]) -> Member:
+        """Perform a step, and return what is known of the member afterwards."""
+        config = view.config
+        store = LocalStore(config.data_root)
+        match step:
+            case local_policy.Measure():
+                self._remember(database_size=0, measured_at=view.uptime)
+                with contextlib.suppress(errors.EtcdError):
+                    here = connect().status(config.local)
+                    self._remember(database_size=here.db_size if here.leader else 0)
+            case local_policy.Delete():
+                for each in step.snapshots:
+                    log.warning("Deleting the snapshot %s, because %s", each.id, step.reason)
+                    each.delete()
+            case local_policy.CheckFiles():
+                self._mark_damaged(store)
+                self._remember(checked_at=self._clock.monotonic())
+            case local_policy.FindKeys():
+                self._remember(sampled_at=view.uptime)
+                with contextlib.suppress(errors.EtcdError):
+                    self._first_data.poll(connect(), step.last, view.now)
+            case local_policy.AskMember():
+                self._remember(due_since=min(self._memory.due_since, view.uptime))
+                return self._ask_member(config, connect())
+            case local_policy.AskOthers():
+                return structs.replace(view.member, others_busy=_is_any_busy(connect()))
+            case local_policy.Compare():
+                last = step.last
+                same = changes.is_up_to_date(
+                    connect(), config.local, last, last.taken_at, view.now
+                )
+                return structs.replace(view.member, unchanged=same)
+            case local_policy.Take():
+                taken = self._take(config, connect(), store, view.member.size)
+                log.info("Took the snapshot %s", taken.id)
+            case local_policy.Prune():
+                store.delete_expired(view.now)
+            case Finish():
+                raise AssertionError(step)
+        return view.member
+
+    def _remember(self, **changes: object) -> None:
+        self._memory = structs.replace(self._memory, **changes)
+
+    def _fail(self, error: Exception, before: Status) -> None:
         if str(error) != before.local_error:
             log.warning("Local snapshots are failing: %s", error)
-        failures = self._progress.failures + 1
-        self._progress = schedule.ScheduleProgress(failed_at=self._clock.time(), failures=failures)
+        failures = self._memory.progress.failures + 1
+        progress = schedule.ScheduleProgress(failed_at=self._clock.time(), failures=failures)
+        self._remember(progress=progress)
         stuck = before.local_stuck or failures >= _LASTING or isinstance(error, errors.TargetError)
         self.status = LocalStatus(str(error), stuck)
 
@@ -135,120 +201,24 @@ class LocalSnapshots:
         found = maintenance_store.INSTRUCTIONS.at(self._paths.instructions).read()
         return found.hold if found else Hold.NONE
 
-    def _is_restoring(self) -> bool:
-        """Return whether a restore may need any snapshot. Only the restore deletes some then."""
-        return self._read_hold() is Hold.RESTORE
-
-    def _may_prune(self, config: Config) -> bool:
-        return not (config.keeps_local_snapshots or self._is_restoring())
-
-    def _free_space(self, config: Config, store: LocalStore) -> None:
-        """Delete the oldest snapshots if the disk is short of space, and that helps."""
-        if not (snapshots := store.read()) or self._is_restoring():
-            self._short_since = math.inf
-            return
-        now = self._clock.monotonic()
-        disk = shutil.disk_usage(config.data_root)
-        if now - self._measured_at >= _STATUS_INTERVAL:
-            self._database_size = self._measure_database(config)
-            self._measured_at = now
-        needed = policy.reserve(disk.total, self._database_size)
-        # An operation may use the reserve for as long as it takes.
-        short = disk.free < needed and self._read_hold() not in _OPERATIONS
-        self._short_since = min(self._short_since, now) if short else math.inf
-        goals = [room.margin(disk.total)]
-        if now - self._short_since >= policy.SHORTAGE_WAIT:
-            goals.append(needed)
-        snapshots.sort(key=lambda each: bool(each.manifest.damage))  # Damaged ones go first.
-        sizes = [each.manifest.stored_size for each in snapshots]
-        for each in reversed(snapshots[policy.count_to_keep(sizes, disk.free, goals) :]):
-            if each is snapshots[0] and not self._measure_database(config):
-                break  # This may be the last good copy of the data.
-            log.warning("Deleting the snapshot %s, because the data disk is filling up", each.id)
-            each.delete()
-
-    def _take_if_due(self, config: Config, store: LocalStore) -> None:
-        now = self._clock.time()
-        token = self._etcd.served_token(config)
-        if token is None or self._is_restoring():
-            return
-        snapshots = self._check_newest(config, store)
-        # A snapshot from before a restore does not protect the current data.
-        last = next((s.manifest for s in snapshots[:1] if s.manifest.token == token), None)
-        if now < self._due_at(config, last, token, now):
-            if not self._progress.failures:
-                self._succeed(self._progress.unchanged_at)
-            return
-        self._due_since = min(self._due_since, self._clock.monotonic())
-        with self._etcd.connect_local(config) as client:
-            try:
-                status = client.status(config.local)
-                if self._must_wait(client, status):
-                    return
-            except errors.EtcdError as error:
-                # The unit's status reports a member that is not serving. But it may be only the
-                # keeper that cannot connect.
-                overdue = self._clock.monotonic() - self._due_since > _MAX_WAIT
-                if overdue and not (
-                    isinstance(error, errors.NoQuorumError) or self._etcd.is_down()
-                ):
-                    raise
+    def _mark_damaged(self, store: LocalStore) -> None:
+        for each in store.read_sound():
+            if each.is_intact():
                 return
-            if last and changes.is_up_to_date(client, config.local, last, last.taken_at, now):
-                self._succeed(now)
-                return
-            log.info("Took the snapshot %s", self._take(config, client, store, status.db_size).id)
-        self._succeed()
-        # The first snapshot after a restore replaces none, because the operator may be trying one
-        # snapshot after another.
-        if last and self._may_prune(config):
-            store.delete_expired(now)
+            log.warning("The snapshot %s is damaged. Check this unit's disk", each.id)
+            error = errors.BadHashError("its file has changed since it was stored")
+            each.update_manifest(each.manifest.with_damage(error))
+            self._remember(progress=schedule.ScheduleProgress())
 
-    def _check_newest(self, config: Config, store: LocalStore) -> list[LocalSnapshot]:
-        """Mark the newest snapshot if its file has changed, and return the sound snapshots.
-
-        This is repeated once in each interval, because an idle cluster keeps that snapshot for
-        ever.
-        """
-        now = self._clock.monotonic()
-        if now - self._checked_at >= max(config.local_snapshot_interval, _CHECK_INTERVAL):
-            for each in store.read_sound():
-                if each.is_intact():
-                    break
-                log.warning("The snapshot %s is damaged. Check this unit's disk", each.id)
-                error = errors.BadHashError("its file has changed since it was stored")
-                each.update_manifest(each.manifest.with_damage(error))
-                self._progress = schedule.ScheduleProgress()
-            self._checked_at = now
-        return store.read_sound()
-
-    def _due_at(self, config: Config, last: Manifest | None, seed: str, now: float) -> float:
-        """Return the Unix time at which the snapshot after `last` is due."""
-        progress = self._progress
-        if last:
-            stale = self._clock.monotonic() - self._sampled_at >= _STATUS_INTERVAL
-            if stale and self._first_data.is_awaited(last):
-                self._sampled_at = self._clock.monotonic()
-                with (
-                    contextlib.suppress(errors.EtcdError),
-                    self._etcd.connect_local(config) as client,
-                ):
-                    self._first_data.poll(client, last, now)
-            unsaved = self._first_data.unsaved_since(last)
-            progress = structs.replace(progress, taken_at=last.taken_at, first_data_at=unsaved)
-        return _read_schedule(config).due_at(progress, seed, now)
-
-    def _must_wait(self, client: Client, status: EndpointStatus) -> bool:
-        """Return whether another member, or an operation on the cluster, goes first."""
-        voters = [member for member in client.members().members if not member.learner]
-        position = next((n for n, m in enumerate(voters) if m.id == status.member_id), None)
-        if position is None or not policy.may_start(position, len(voters), self._clock.time()):
-            return True
-        if self._clock.monotonic() - self._due_since > _MAX_WAIT:
-            return False
-        if self._read_hold() in _OPERATIONS or client.granted_ttl(lease_locks.DEFRAG.lease):
-            return True
-        return any(_is_busy(client, url) for member in voters for url in member.client_urls[:1])
+    def _ask_member(self, config: Config, client: Client) -> Member:
+        try:
+            here = client.status(config.local)
+            voters = [each.id for each in client.members().members if not each.learner]
+        except errors.EtcdError as error:
+            outage = isinstance(error, errors.NoQuorumError) or self._etcd.is_down()
+            return Member(error=None if outage else error)
+        position = voters.index(here.member_id) if here.member_id in voters else None
+        return Member(position, len(voters), here.db_size)
 
     def _take(self, config: Config, client: Client, store: LocalStore, size: int) -> LocalSnapshot:
         create.remove_stale_directories(pathlib.Path(config.workdir))
@@ -262,31 +232,22 @@ class LocalSnapshots:
             )
 
         def give_way() -> None:
-            if (current := self._read_hold()) is not hold and current in _OPERATIONS:
+            if (current := self._read_hold()) is not hold and current in local_policy.OPERATIONS:
                 raise _CancelledError
             if files.missing_bytes(config.data_root, 0, margin):
                 raise errors.TargetError(f"{config.data_root} is nearly full. Free some space")
 
         with self._etcd.stage_local_snapshot(config, client, size, give_way) as staged:
-            return store.add(*staged, _read_schedule(config).shortest_gap)
-
-    def _measure_database(self, config: Config) -> int:
-        """Return the bytes of this member's database, or 0 if the member is not serving."""
-        with contextlib.suppress(errors.EtcdError), self._etcd.connect_local(config) as client:
-            status = client.status(config.local)
-            return status.db_size if status.leader else 0
-        return 0
+            return store.add(*staged, local_policy.read_schedule(config).shortest_gap)
 
 
-def _read_schedule(config: Config) -> schedule.Schedule:
-    return schedule.Schedule(config.local_snapshot_interval, config.local_snapshot_cron)
-
-
-def _delete_superseded(store: LocalStore, now: float) -> None:
-    for each in store.read():
-        if now - each.manifest.taken_at > policy.MAX_AGE_WITH_REMOTE:
-            log.info("Deleting the snapshot %s, because the remote has backups", each.id)
-            each.delete()
+def _is_any_busy(client: Client) -> bool:
+    """Return whether a voter is busy or a defragmentation is under way, or that is unknown."""
+    with contextlib.suppress(errors.EtcdError):
+        if not client.granted_ttl(lease_locks.DEFRAG.lease):
+            voters = (each for each in client.members().members if not each.learner)
+            return any(_is_busy(client, url) for each in voters for url in each.client_urls[:1])
+    return True
 
 
 def _is_busy(client: Client, url: str) -> bool:
