@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from backup import schedule, verify
 from backup.admin.undelete import past
 from backup.catalog import pins
-from backup.pitr import recovery_points
+from backup.pitr import pruning
 from backup.remote import process as rclone_process
 from backup.remote import settings as remote_settings
 from backup.restore import unpacker
@@ -195,7 +195,7 @@ def disk_space() -> Rows:
 def backups() -> Rows:
     """Return the limits of backups and of the archive."""
     rates = schedule.rate_limits(0, 0)
-    segments = recovery_points.MAX_SEGMENTS
+    segments = pruning.MAX_SEGMENTS
     return [
         (
             "Speed of a scheduled backup",

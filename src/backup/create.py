@@ -137,6 +137,7 @@ def create_backup(
     lock_timeout: float = 600.0,
     compact: bool = False,
     comparison_wait: float = math.inf,
+    on_demand: bool = False,
 ) -> Manifest:
     """Take a snapshot of one member, compress it if that saves space, and upload it.
 
@@ -155,6 +156,7 @@ def create_backup(
         compact: omit the database's free pages.
         comparison_wait: the most seconds to wait for the comparison after the upload. With 0,
             nothing is compared.
+        on_demand: see `Manifest`.
 
     Raises:
         errors.EtcdError: the snapshot failed.
@@ -176,6 +178,7 @@ def create_backup(
         if not no_room and (method := compression.choose(path)):
             manifest, path = compress_snapshot(manifest, path, method)
         uploaded = _Progress(say, f"uploaded to {catalog.remote.location}").update
+        manifest = structs.replace(manifest, on_demand=on_demand)
         return catalog.publish(manifest, path, uploaded, comparison.finish)
 
 

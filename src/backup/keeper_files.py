@@ -12,7 +12,8 @@ import pathlib
 import msgspec
 from msgspec import structs
 
-from backup import keeper_status, schedule
+from backup import keeper_status
+from backup.catalog.owner import RetentionOptions
 from backup.catalog.repository import Catalog
 from backup.catalog.signing import Keys
 from backup.catalog.write_access import Claimant
@@ -24,7 +25,6 @@ from machine import codec, files, state_file, untrusted
 from machine.state_file import Durability, StateFile
 from machine.untrusted import InputError
 from tls import pem_files
-from values.invalid import InvalidValueError
 
 
 def _parse_settings(text: str) -> RemoteSettings:
@@ -215,7 +215,8 @@ class Config(msgspec.Struct, frozen=True):
         export_sequence: the number of the newest update for a standby, or 0.
         local_snapshot_interval: seconds between local snapshots, or 0 to disable them.
         local_snapshot_cron: as `cron`, for local snapshots.
-        keeps_local_snapshots: no local snapshot expires. They still give way on a full disk.
+        keeps_local_snapshots: an option is refused, so nothing expires. Local snapshots still
+            give way on a full disk.
     """
 
     unit: str
@@ -332,14 +333,10 @@ class Config(msgspec.Struct, frozen=True):
     def claimant(self) -> Claimant:
         """This application's identity, for checking write access to the folder."""
         identity = self.application, self.model, self.model_uuid, self.token
-        return Claimant(*identity, self.restored_from, self.owner_wrote_at, self.generation)
-
-    @property
-    def retention_policy(self) -> schedule.Retention:
-        """The `backup-retention` option, or a policy that keeps everything if it is invalid."""
-        with contextlib.suppress(InvalidValueError):
-            return schedule.Retention.parse(self.retention)
-        return schedule.Retention()
+        restore = self.restored_from, self.owner_wrote_at
+        retention = RetentionOptions(self.retention, self.archive_retention)
+        refused = self.keeps_local_snapshots  # The options are then not the operator's.
+        return Claimant(*identity, *restore, self.generation, None if refused else retention)
 
     @property
     def tls(self) -> pem_files.TLSFiles:

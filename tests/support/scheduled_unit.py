@@ -17,7 +17,7 @@ from backup.catalog.signing import Keys
 from backup.continuity.assessment import Stored, assess
 from backup.verify import InconclusiveError, Verification
 from keeper import host
-from keeper.backups.replicator import CopyJob
+from keeper.backups.copy_policy import CopyJob
 from keeper.backups.scheduler import BackupScheduler
 from support import keeper_config, memory_store
 from support.any_record import replace

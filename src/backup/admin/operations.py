@@ -11,7 +11,7 @@ import msgspec
 from msgspec import structs
 
 import errors
-from backup import create, keeper_files, keeper_status, schedule, secondary, verify, worker
+from backup import create, keeper_files, keeper_status, secondary, verify, worker
 from backup.admin import folders
 from backup.catalog import pins, repository
 from backup.catalog.listing import Listing
@@ -19,7 +19,7 @@ from backup.catalog.manifest import Manifest
 from backup.catalog.repository import Catalog
 from backup.catalog.signing import Keys
 from backup.catalog.write_access import Claimant
-from backup.continuity import forks, missing, reverted
+from backup.continuity import expiry, forks, missing, reverted
 from backup.continuity.assessment import Assessment, Stored, assess
 from backup.continuity.missing import FolderMemory, Remembered
 from backup.local.catalog import LocalCatalog
@@ -56,11 +56,9 @@ class Operations(msgspec.Struct, frozen=True):
         about: the unit that takes new backups, or None if there is no cluster.
         workdir: a directory on a disk with room for a snapshot.
         cluster: etcd's endpoints and the client certificate.
-        retention: the `backup-retention` option.
         keys: the application's signing keys.
-        claimant: this application's identity, for checking write access to the folder.
+        claimant: this application's identity, for write access to the folder, and its retention.
         compact: omit the database's free pages from backups.
-        archive_retention: seconds for which recovery points are kept, or 0 for no limit.
         archives: the `archive` option.
         copy: the root of the secondary remote, or None.
         local: the local snapshots.
@@ -72,11 +70,9 @@ class Operations(msgspec.Struct, frozen=True):
     about: create.Origin | None
     workdir: pathlib.Path
     cluster: worker.Cluster
-    retention: str = ""
     keys: Keys = msgspec.field(default_factory=Keys)
     claimant: Claimant = msgspec.field(default_factory=Claimant)
     compact: bool = False
-    archive_retention: float = 0.0
     copy: rclone.Remote | None = None
     local: LocalCatalog = msgspec.field(default_factory=LocalCatalog)
     unavailable_reason: str = keeper_files.NO_REMOTE
@@ -167,7 +163,7 @@ class Operations(msgspec.Struct, frozen=True):
             listing = catalog.read()
             known = {*listing.cluster_ids, cluster_id} if take_over else ()
             if take_over:
-                owner = self.claimant.to_owner(cluster_id, known)
+                owner = self.claimant.to_owner(cluster_id, known, listing)
                 listing = structs.replace(listing, owner=owner)
             stored = self._gather(listing)
             if start_over:
@@ -186,6 +182,7 @@ class Operations(msgspec.Struct, frozen=True):
                 self.about,
                 say=say,
                 compact=self.compact,
+                on_demand=True,
             )
         if self.claimant.application:
             self._memory.remember(structs.replace(listing.with_backup(taken), has_owner_file=True))
@@ -224,7 +221,7 @@ class Operations(msgspec.Struct, frozen=True):
                 raise
             return  # The keeper reports a secondary remote that fails.
         if take_over or not (copies.has_owner_file or copies.manifests):
-            catalog.write_owner(self.claimant.to_owner(cluster_id, copies.cluster_ids))
+            catalog.write_owner(self.claimant.to_owner(cluster_id, copies.cluster_ids, copies))
 
     def assess(self, cluster_name: str = "", *, with_archive: bool = False) -> Assessment:
         """Read both remotes, and assess this cluster's folder, or the folder `cluster_name`.
@@ -274,15 +271,15 @@ class Operations(msgspec.Struct, frozen=True):
         """Return the recovery points, with what retention and the assessment have to report."""
         points = found.points
         name = self.claimant.application
-        needed, _ = points.plan_pruning(points.retention_cutoff(self.archive_retention))
+        needed = expiry.plan_archive(found, time.time()).bases
         listing = structs.replace(points.listing, archive_bases=needed)
         problems = [found.denial] if found.mismatch == missing.CAUSE else []
         if listing.newest and listing.newest.cluster_id in listing.reverted:
             problems.append(reverted.describe(name, self.folder, listing.newest.cluster_id))
         problems += [found.fork_message] if found.forked else []
-        problems += listing.problems
+        problems += filter(None, (expiry.describe_inherited(found), *listing.problems))
         copies = listing.without({m.id for m in listing.manifests} - (listing.copied or set()))
-        locked = frozenset[str]() if found.denial else self._undeleted(copies)
+        locked = frozenset[str]() if found.denial else _find_undeleted(found, copies)
         listing = structs.replace(listing, problems=tuple(problems), locked=locked)
         return structs.replace(points, listing=listing)
 
@@ -302,16 +299,6 @@ class Operations(msgspec.Struct, frozen=True):
         remotes = (self.copy, None) if secondary_only and self.copy else (primary, self.copy)
         folder = resolve_folder(self.folder, cluster_name)
         return archive.Archive(remotes[0], folder, remotes[1], self.keys)
-
-    def _undeleted(self, listing: Listing) -> frozenset[str]:
-        """Return the IDs of the expired backups that one remote still has.
-
-        The result is empty shortly after a backup, because pruning may still be in progress.
-        """
-        now = time.time()
-        if listing.newest is None or now - listing.time_of(listing.newest) < _PRUNING_TIME:
-            return frozenset()
-        return listing.expired_ids(schedule.Retention.parse(self.retention), now)
 
     def verify(self, wanted: str) -> tuple[Manifest, Verification]:
         """Verify a backup by restoring it into a temporary etcd. No cluster is needed.
@@ -499,6 +486,17 @@ class Operations(msgspec.Struct, frozen=True):
         """Return a cluster's folder. The defaults are the primary remote and this cluster."""
         folder = resolve_folder(self.folder, cluster_name)
         return Catalog(remote or self.require_remote(), folder, keys=self.keys)
+
+
+def _find_undeleted(found: Assessment, listing: Listing) -> frozenset[str]:
+    """Return the IDs of the expired backups that one remote, which has `listing`, still has.
+
+    The result is empty shortly after a backup, because pruning may still be in progress.
+    """
+    now = time.time()
+    if listing.newest is None or now - listing.time_of(listing.newest) < _PRUNING_TIME:
+        return frozenset()
+    return expiry.find_backups(structs.replace(found, points=RecoveryPoints(listing)), now)
 
 
 def _check_owner(found: Assessment) -> None:

@@ -80,6 +80,7 @@ class Manifest(msgspec.Struct, frozen=True):
         source_confirmed: the member that the backup was taken from was in that majority.
         damage: why the last verification found the backup damaged, or "".
         last_write: identifies the history that the backup is part of, or None if it is unknown.
+        on_demand: an operator asked for it, so retention keeps it for a while.
     """
 
     id: str
@@ -117,6 +118,7 @@ class Manifest(msgspec.Struct, frozen=True):
     source_confirmed: bool = False
     damage: str = ""
     last_write: LastWrite | None = None
+    on_demand: bool = False
 
     @property
     def is_disputed(self) -> bool:

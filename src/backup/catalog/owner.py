@@ -2,15 +2,41 @@
 
 from __future__ import annotations
 
+import re
+
 import msgspec
 
 from backup.catalog import manifest
 from machine import codec
+from values import lengths
 
 FILE = "owner.json"
 # A separate file, because some stores overwrite in place. An interrupted heartbeat must not
 # damage the owner's record, which would stop the backups.
 HEARTBEAT_FILE = "heartbeat.json"
+
+
+class RetentionOptions(msgspec.Struct, frozen=True):
+    """`backup-retention`, and `archive-retention` in seconds. The defaults keep everything."""
+
+    backups: str = ""
+    archive: float = 0.0
+
+
+class EarlierCluster(msgspec.Struct, frozen=True):
+    """What retention must know about one of `FolderOwner.clusters`.
+
+    Attributes:
+        id: its hexadecimal ID.
+        replaced_at: the Unix time at which the owner first recorded a later cluster.
+        backups: the `backup-retention` that was inherited with it, or None.
+        archive: likewise, the `archive-retention`.
+    """
+
+    id: str
+    replaced_at: float = 0.0
+    backups: str | None = None
+    archive: float | None = None
 
 
 class FolderOwner(msgspec.Struct, frozen=True):
@@ -19,6 +45,9 @@ class FolderOwner(msgspec.Struct, frozen=True):
     `cluster_id` is hexadecimal, and `token` is the cluster's `--initial-cluster-token`.
     `clusters` has the IDs of the other clusters whose backups the owner may delete: its earlier
     generations, and those that it inherited or took over. It is empty before release 1.3.
+
+    `retention` is the owner's, or None if it is unknown, as before release 2.0. For that and for
+    `earlier`, see `backup.catalog.inheritance`.
     """
 
     application: str
@@ -27,6 +56,8 @@ class FolderOwner(msgspec.Struct, frozen=True):
     cluster_id: str
     token: str
     clusters: tuple[str, ...] = ()
+    retention: RetentionOptions | None = None
+    earlier: tuple[EarlierCluster, ...] = ()
 
     def to_json(self) -> str:
         """Return the document as it is stored on the remote."""
@@ -36,6 +67,11 @@ class FolderOwner(msgspec.Struct, frozen=True):
     def from_json(cls, text: str) -> FolderOwner:
         """Parse the document. Raise `ValueError` if it is malformed or has an unknown format."""
         return _OWNER.read(manifest.load_document(text))
+
+    @property
+    def identity(self) -> tuple[str, ...]:
+        """The fields that name the application and its running cluster."""
+        return self.application, self.model, self.model_uuid, self.cluster_id, self.token
 
     @property
     def description(self) -> str:
@@ -68,4 +104,11 @@ class Heartbeat(msgspec.Struct, frozen=True):
 
 
 _HEARTBEAT = codec.Codec(Heartbeat, otherwise=codec.Form(maximum=manifest.MAX_TIMESTAMP))
-_OWNER = codec.Codec(FolderOwner, otherwise=codec.Form(max_length=256, max_items=10_000))
+_OWNER = codec.Codec(
+    FolderOwner,
+    {
+        "id": codec.Form(re.compile("[0-9a-f]{1,16}")),
+        "backups": codec.Form(sanitize=True, max_length=lengths.VALUE),
+    },
+    otherwise=codec.Form(max_length=256, max_items=10_000),
+)

@@ -20,9 +20,9 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from backup.catalog import manifest
+from backup.catalog import inheritance, manifest
 from backup.catalog.listing import Listing
-from backup.catalog.owner import FolderOwner
+from backup.catalog.owner import FolderOwner, RetentionOptions
 from values import juju_run
 
 if TYPE_CHECKING:
@@ -47,6 +47,8 @@ class Claimant(msgspec.Struct, frozen=True):
         owner_wrote_at: the folder's `Listing.last_written` when that backup was chosen, or 0 if
             an earlier charm revision chose it.
         generation: the number of the application's current generation.
+        retention: its retention options, or None while any option is refused. Nothing expires
+            then.
     """
 
     application: str = ""
@@ -56,12 +58,19 @@ class Claimant(msgspec.Struct, frozen=True):
     continues: str = ""
     owner_wrote_at: int = 0
     generation: int = 0
+    retention: RetentionOptions | None = None
 
-    def to_owner(self, cluster_id: int, clusters: Iterable[int] = ()) -> FolderOwner:
-        """Return the owner record for this application, whose cluster has the given ID."""
+    def to_owner(
+        self, cluster_id: int, clusters: Iterable[int] = (), listing: Listing | None = None
+    ) -> FolderOwner:
+        """Return the owner record for this application, whose cluster has the given ID.
+
+        `listing` is the folder that the record is for, whose retention it carries over.
+        """
         others = tuple(f"{each:x}" for each in sorted(clusters) if each != cluster_id)
         place = self.application, self.model, self.model_uuid
-        return FolderOwner(*place, f"{cluster_id:x}", self.token, others)
+        owner = FolderOwner(*place, f"{cluster_id:x}", self.token, others)
+        return inheritance.add_retention(owner, self.retention, listing or Listing(()))
 
     def has_name_of(self, owner: FolderOwner) -> bool:
         """Return whether an owner record names this application, or an earlier namesake."""
@@ -196,7 +205,7 @@ def _is_owner(
     if cluster in listing.cluster_ids:
         return False  # Another application signed the backups of the owner's cluster.
     # The owner's cluster was replaced before its first backup, so the newest backup decides.
-    return listing.newest is None or listing.newest.cluster_id in own
+    return listing.newest.cluster_id in own if listing.newest else not listing.unreadable
 
 
 def _owner_cluster(listing: Listing) -> int:

@@ -138,19 +138,27 @@ class Assessment(msgspec.Struct, frozen=True, dict=True):
         segments = self.points.timelines.get(self.cluster_id, ())
         return recovery_points.find_gap_end(segments, self.newest.revision)
 
-    @property
+    @functools.cached_property
     def owner_record(self) -> FolderOwner:
         """The owner record that names this application and its clusters."""
         clusters = self.own_clusters & self.listing.cluster_ids
-        return self.claimant.to_owner(self.cluster_id, clusters)
+        return self.claimant.to_owner(self.cluster_id, clusters, self.listing)
 
     @property
     def is_claimed(self) -> bool:
         """Whether the owner file names the running cluster, or ownership is not recorded."""
         owner = self.listing.owner
         wanted = self.claimant.to_owner(self.cluster_id)
-        same = owner is not None and structs.replace(owner, clusters=()) == wanted
+        same = owner is not None and owner.identity == wanted.identity
         return same or not self.claimant.application
+
+    @property
+    def is_recorded(self) -> bool:
+        """Whether the owner file is claimed, and also has the present retention."""
+        owner = self.listing.owner
+        wanted = self.owner_record
+        kept = owner and (owner.retention, owner.earlier) == (wanted.retention, wanted.earlier)
+        return bool(self.is_claimed and kept) or not self.claimant.application
 
     @property
     def fork_message(self) -> str:

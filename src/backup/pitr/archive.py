@@ -37,7 +37,7 @@ SIGNATURE_KIND = "segment"
 NEWEST_LISTED = 150_000
 """How many of the newest segments a listing keeps.
 
-This covers `recovery_points.MAX_SEGMENTS`, the older segments that connect those to their base
+This covers `pruning.MAX_SEGMENTS`, the older segments that connect those to their base
 backup, and a margin.
 """
 OLDEST_LISTED = 10_000

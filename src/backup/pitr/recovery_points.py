@@ -15,8 +15,6 @@ import bisect
 import functools
 import itertools
 import math
-import sys
-import time
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -28,17 +26,9 @@ from backup.catalog.manifest import Manifest
 from backup.pitr import archive, auth_history, segment_list
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Iterator
+    from collections.abc import Collection, Iterable
 
 
-MAX_SEGMENTS = 120_000
-"""The maximum number of segments that an archive keeps.
-
-`archive.NEWEST_LISTED` is higher, so a listing still works if pruning is a few hours late.
-"""
-# The most segments that should lie between two retained backups. Pruning keeps extra backups to
-# stay within this limit, because a replay of the archive has to start from a backup.
-_MAX_CHAIN = 20_000
 _REPLAY_COST = 4  # time to replay a byte of changes, relative to restoring a byte of snapshot
 
 
@@ -303,46 +293,6 @@ class RecoveryPoints(msgspec.Struct, frozen=True, dict=True):
                 return tuple(s for s in own if max(s.first, first) <= min(s.last, last))
         raise RecoveryPointError(f"the archive does not have revision {revision}: {self.summary}")
 
-    def retention_cutoff(self, retention: float) -> float:
-        """Return the Unix time at which the archive's retention period starts.
-
-        Every point in time from then on must stay restorable. The period is counted back from this
-        unit's clock, or from the store's if that is earlier. A fast clock on this unit therefore
-        deletes nothing early.
-
-        Args:
-            retention: `archive-retention` in seconds, or 0 to keep everything.
-        """
-        now = time.time()
-        clock = max((segment.stored for segment in self.segments), default=0.0)
-        return (
-            min(now, max(clock, self.listing.store_time) or now) - retention if retention else 0.0
-        )
-
-    def plan_pruning(self, since: float) -> tuple[frozenset[str], tuple[archive.Segment, ...]]:
-        """Work out what to keep so that every point after Unix time `since` stays restorable.
-
-        If there are more than `MAX_SEGMENTS` segments, the oldest expire regardless of their age.
-        The newest data never expires, nor do the segments of another application's clusters.
-
-        Returns:
-            The IDs of the backups to keep, and the segments that can be deleted.
-        """
-        if len(self.segments) > MAX_SEGMENTS:
-            since = max(since, sorted(segment.ended for segment in self.segments)[-MAX_SEGMENTS])
-        bases: set[str] = set()
-        kept = {each for each in self.segments if each.cluster_id in self.listing.foreign}
-        for newest in self.listing.sound[:1]:
-            own = self.timelines.get(newest.cluster_id, ())
-            kept.update(segment_chain(own, newest.revision, sys.maxsize))
-        for own in self.timelines.values():
-            for run in _split_at_gaps([segment for segment in own if segment.ended >= since]):
-                base, chain = self._base_for(own, run)
-                kept.update(run, chain)
-                if base:
-                    bases.update((base.id, *self._intermediate_bases(base, (*chain, *run))))
-        return frozenset(bases), tuple(s for s in self.segments if s not in kept)
-
     def restorable_since(self, without: Iterable[archive.Segment] = ()) -> float:
         """Return the Unix time since which every point in time can be restored, or 0 if none can.
 
@@ -354,7 +304,7 @@ class RecoveryPoints(msgspec.Struct, frozen=True, dict=True):
         if not left.windows:
             return 0.0
         newest = left.windows[-1]
-        runs = _split_at_gaps(left.timelines.get(newest.cluster_id, ()))
+        runs = split_at_gaps(left.timelines.get(newest.cluster_id, ()))
         if runs and runs[-1][0].first > newest.last + 1:
             return 0.0  # No backup has closed the last gap yet.
         return max(newest.began, runs[-1][0].began) if runs else newest.ended
@@ -376,47 +326,6 @@ class RecoveryPoints(msgspec.Struct, frozen=True, dict=True):
                 found.append(f"{first} to {last}" if first < last else f"{first}")
             first = max(first, window.last + 1) if window else first
         return ", ".join(found)
-
-    def _base_for(
-        self, own: list[archive.Segment], run: list[archive.Segment]
-    ) -> tuple[Manifest | None, tuple[archive.Segment, ...]]:
-        """Return the backup from which the consecutive segments in `run` can be replayed.
-
-        The second item of the result is the segments that lead from that backup to the start of
-        `run`. They are taken from `own`, which holds all segments of the cluster.
-
-        If a gap separates `run` from the earlier backups, return the first later backup whose
-        revisions overlap `run`, or None if there is no such backup yet.
-        """
-        first = run[0].first
-        last = max(segment.last for segment in run)
-        choices = self._candidates(run[0].cluster_id)
-        for bases in choices:
-            for base in [base for base in bases if base.revision < first][-1:]:
-                chain = segment_chain(own, base.revision, first - 1)
-                if (chain[-1].last if chain else base.revision) >= first - 1:
-                    return base, chain
-        every = itertools.chain(*choices)
-        return next(
-            (b for b in every if first <= b.revision and b.oldest_revision <= last), None
-        ), ()
-
-    def _intermediate_bases(
-        self, base: Manifest, chain: Iterable[archive.Segment]
-    ) -> Iterator[str]:
-        """Yield the IDs of backups to keep at intervals along a long chain of segments.
-
-        Segments can be pruned only up to a backup from which the remaining segments can be
-        replayed. `base` is that backup now, and each yielded backup can take over that role later.
-        If retention deleted them all, no segment after `base` could ever be pruned.
-        """
-        starts = [segment.first for segment in chain]
-        later = (b for b in self.trusted_backups(base.cluster_id) if b.revision > base.revision)
-        reached = bisect.bisect_right(starts, base.revision)
-        for each, after in itertools.pairwise(later):
-            if bisect.bisect_right(starts, after.revision) - reached > _MAX_CHAIN:
-                yield each.id
-                reached = bisect.bisect_right(starts, each.revision)
 
     @property
     def summary(self) -> str:
@@ -506,7 +415,7 @@ def find_reach(segments: Iterable[archive.Segment], after: int) -> int:
 def _list_reachable(segments: Iterable[archive.Segment], after: int) -> list[archive.Segment]:
     """Return the segments that end after a revision, and that no gap separates from it."""
     later = sorted((s for s in segments if s.last > after), key=lambda s: (s.sort_key, s.digest))
-    return _split_at_gaps(later)[0] if later and later[0].first <= after + 1 else []
+    return split_at_gaps(later)[0] if later and later[0].first <= after + 1 else []
 
 
 def find_gap_end(segments: Iterable[archive.Segment], after: int) -> int:
@@ -524,7 +433,7 @@ def find_gap_end(segments: Iterable[archive.Segment], after: int) -> int:
     return end
 
 
-def _split_at_gaps(segments: Iterable[archive.Segment]) -> list[list[archive.Segment]]:
+def split_at_gaps(segments: Iterable[archive.Segment]) -> list[list[archive.Segment]]:
     """Split one cluster's sorted segments into runs that have no gap."""
     found: list[list[archive.Segment]] = []
     reached = 0

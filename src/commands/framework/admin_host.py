@@ -76,11 +76,9 @@ class AdminHost(msgspec.Struct):
             if config.token
             else None,
             workdir=pathlib.Path(config.workdir),
-            retention=config.retention,
             keys=config.signing_keys(),
             claimant=config.claimant,
             compact=config.compact,
-            archive_retention=config.archive_retention,
             archives=bool(config.archive_interval),
             copy=config.copy_root() if usable else None,
             cluster=structs.replace(

@@ -13,6 +13,7 @@ from msgspec import structs
 import errors
 from backup import keeper_files
 from backup.catalog import repository
+from backup.catalog.owner import RetentionOptions
 from backup.catalog.repository import Catalog
 from backup.catalog.write_access import Claimant
 from backup.continuity.missing import FolderMemory
@@ -286,11 +287,9 @@ class Backups:
             if committed
             else None,
             workdir=self.workdir,
-            retention=node.settings.retention_in_force,
             keys=self.keys,
             claimant=self.claimant,
             compact=node.settings.backup_compact,
-            archive_retention=node.settings.archive_retention_in_force,
             archives=self.archives,
             copy=self.secondary_remote(),
             cluster=worker.Cluster(
@@ -307,10 +306,14 @@ class Backups:
     def claimant(self) -> Claimant:
         """This application's identity, which decides whether it may write to the folder."""
         committed = self.node.peers.generation()
-        place = self.node.peers.identity
+        settings = self.node.settings
+        options = RetentionOptions(settings.backup_retention, settings.archive_retention)
+        claimant = Claimant(
+            *self.node.peers.identity, retention=options if settings.prunes else None
+        )
         if committed is None:
-            return Claimant(*place)
-        claimant = Claimant(*place, committed.token, generation=committed.number)
+            return claimant
+        claimant = structs.replace(claimant, token=committed.token, generation=committed.number)
         # A recovery continues the data of the last restore.
         restored = committed if committed.source is Source.BACKUP else self.node.peers.restored()
         if restored is None or not isinstance(detail := restored.detail, RemoteBackup):

@@ -6,6 +6,7 @@ import logging
 from typing import TYPE_CHECKING
 
 from backup.catalog import listing
+from backup.continuity import expiry
 from backup.continuity.assessment import Assessment
 from backup.pitr import archive, journal
 from backup.remote import error_map
@@ -46,7 +47,7 @@ class ArchivePruner:
         self._archived.add(self._uploads.take_new())
         found = folder.with_segments(self._archived.segments(recorded))
         points = found.points
-        bases, old = points.plan_pruning(points.retention_cutoff(config.archive_retention))
+        bases, old = expiry.plan_archive(found, self._clock.time())
         if old and awaited:
             log.info(
                 "Not deleting expired archive segments yet: the manifest of backup %s is "

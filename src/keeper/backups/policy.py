@@ -16,7 +16,7 @@ import msgspec
 
 from backup import schedule
 from backup.catalog import listing, pins, write_access
-from backup.continuity import missing
+from backup.continuity import expiry, missing
 
 if TYPE_CHECKING:
     from backup import archiver_status
@@ -42,6 +42,7 @@ class Timers(msgspec.Struct, frozen=True):
 
     Attributes:
         elected_at: when this unit was elected, or 0 if it is not.
+        recorded_at: when it last failed to update the owner file.
         backup_failed_at: when a backup failed, unless none is due any more.
         uncompared_at: when the newest backup was taken without a comparison with the members.
     """
@@ -50,6 +51,7 @@ class Timers(msgspec.Struct, frozen=True):
     elected_at: float = 0.0
     heartbeat_at: float = 0.0
     renewed_at: float = 0.0
+    recorded_at: float = 0.0
     pruned_at: float = 0.0
     swept_at: float = 0.0
     backup_failed_at: float = 0.0
@@ -277,7 +279,7 @@ def find_expired(view: BackupView, folder: Assessment) -> frozenset[str]:
     """Return the IDs of the backups that retention deletes, and that nothing else needs."""
     if folder.denial:
         return frozenset()
-    expired = folder.listing.expired_ids(view.config.retention_policy, view.now)
+    expired = expiry.find_backups(folder, view.now)
     return expired - view.archive.bases - view.verifying.in_use
 
 
@@ -326,7 +328,10 @@ def _maintain_records(view: BackupView, folder: Assessment) -> Step | None:
     contents = folder.listing
     now = view.now
     owner_file_gone = contents.manifests and not contents.has_owner_file and not folder.is_claimed
-    if owner_file_gone and view.is_fresh and Claim not in view.done:
+    # A store may refuse to overwrite the file, so a new retention is not tried on every listing.
+    outdated = folder.is_claimed and not folder.is_recorded
+    outdated = outdated and not 0 <= now - view.timers.recorded_at < _RENEWAL_RETRY
+    if (owner_file_gone or outdated) and view.is_fresh and Claim not in view.done:
         return Claim(required=False)
     period = min(view.config.interval, write_access.HEARTBEAT)
     named = contents.owner is not None and folder.claimant.has_name_of(contents.owner)

@@ -37,10 +37,11 @@ from keeper.backups import (
 from keeper.backups import status as statuses
 from keeper.backups.archive_pruner import ArchivePruner
 from keeper.backups.archiver_supervisor import ArchiverSupervisor
+from keeper.backups.copy_policy import CopyJob
 from keeper.backups.election import BackupElection
 from keeper.backups.folder import BackupFolder
 from keeper.backups.policy import POLL_INTERVAL, ArchiveSummary, BackupView, Poll, Step, Timers
-from keeper.backups.replicator import CopyJob, Replicator
+from keeper.backups.replicator import Replicator
 from keeper.backups.status_writer import StatusWriter
 from keeper.backups.verifier import Verifier
 from keeper.host import REAL, Host
@@ -321,8 +322,10 @@ class BackupScheduler:
                 with self._attempting_backup():
                     folder.claim()
             case policy.Claim():
+                self._set_timers(recorded_at=view.now)
                 with _optional("write the owner file again", logging.INFO):
                     folder.claim()
+                    self._set_timers(recorded_at=0.0)
             case policy.Renew():
                 self._set_timers(renewed_at=view.now)
                 with _optional("renew the records in the backup folder", logging.INFO):

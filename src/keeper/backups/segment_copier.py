@@ -1,37 +1,28 @@
-"""Copies the change archive to the secondary remote, and prunes it there."""
+"""Lists, copies and deletes the archive's segments for the replicator."""
 
 from __future__ import annotations
 
 import contextlib
 import logging
 import shutil
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
-from backup import keeper_files, schedule, secondary
+from backup import keeper_files, schedule
 from backup.pitr import index, journal
 from backup.pitr.archive import Archive, Segment
-from backup.pitr.recovery_points import RecoveryPoints
 from backup.remote import error_map, rclone
 from backup.remote.error_map import RemoteError
-from backup.secondary import ArchiveDiff
+from keeper.backups import copy_policy
+from keeper.backups.copy_policy import Archives
 from machine import files
 
 if TYPE_CHECKING:
     import pathlib
-    from collections.abc import Generator, Iterable
+    from collections.abc import Generator, Iterable, Sequence
 
-    from backup.continuity.assessment import Assessment
     from keeper.host import Store
 
 log = logging.getLogger("etcd-keeper")
-
-
-class Archives(NamedTuple):
-    """The segments on the primary remote and on the secondary one, whose archive is `target`."""
-
-    primary: tuple[Segment, ...]
-    copy: tuple[Segment, ...]
-    target: Archive
 
 
 class SegmentCopier:
@@ -42,6 +33,7 @@ class SegmentCopier:
         self._uploads = journal.Reader(journal_file)
         self._recorded = journal.CachedListing()
         self._copied = journal.CachedListing()
+        self._target: Archive | None = None  # on the secondary remote
         self._cluster = 0
         self._newest: list[Segment] = []  # of the current cluster, on the secondary remote
 
@@ -51,7 +43,7 @@ class SegmentCopier:
         return max((each.ended for each in self._newest), default=0.0)
 
     def forget(self) -> None:
-        """Make the next `sync` list both archives."""
+        """Make the next `read` list both archives."""
         self._recorded.forget()
         self._copied.forget()
 
@@ -62,45 +54,39 @@ class SegmentCopier:
         primary = self._recorded.segments(
             Archive(self._store.primary(config), config.folder, keys=keys)
         )
-        copy = Archive(remote, config.folder, keys=keys)
-        return Archives(primary, self._copied.segments(copy), copy)
+        self._target = Archive(remote, config.folder, keys=keys)
+        return Archives(primary, self._copied.segments(self._target))
 
-    def sync(
+    def copy(
         self,
         config: keeper_files.Config,
-        remote: rclone.Remote,
-        copies: Assessment,
-        archives: Archives,
-        keep_old: bool,
-    ) -> tuple[ArchiveDiff, int]:
-        """Copy the next batches of segments, and prune expired segments on the secondary remote.
-
-        Nothing is pruned if `keep_old` is set. The caller sets it while a restore may be
-        downloading segments. It also sets it while a backup is unreadable, because a restore may
-        have to replay the old segments onto that backup.
-
-        Returns:
-            The difference between the archives before copying, and the number of segments copied.
-        """
-        self._cluster = copies.cluster_id
-        have = archives.copy
-        since = RecoveryPoints(copies.listing, have).retention_cutoff(config.archive_retention)
-        changes = secondary.diff_archives(archives.primary, have, copies.listing, since)
-        copied = self._copy(config, remote, changes)
+        cluster_id: int,
+        batches: Iterable[Sequence[Segment]],
+        have: Iterable[Segment],
+    ) -> int:
+        """Copy segments, and return how many were intact. `have` are the copies so far."""
+        remote = self._store.secondary(config)
+        assert remote  # noqa: S101
+        copied: list[Segment] = []
+        for batch in batches:
+            copied += self._copy_batch(config, remote, batch)
+        self._copied.add(copied)
+        self._cluster = cluster_id
         self._record_newest(config, remote, (*copied, *have))
-        if not keep_old:
-            self._copied.delete(archives.target, changes.old)
-        return changes, len(copied)
+        return len(copied)
 
     def copy_new(self, config: keeper_files.Config) -> bool:
-        """Copy the archiver's uploads since the last round. Return False if `sync` is needed."""
+        """Copy the archiver's uploads since the last round. Return False if more is needed."""
         new = self._take_uploads()
-        remote = self._store.secondary(config)
-        if new is None or remote is None:
+        if new is None:
             return False
-        copied = self._copy(config, remote, ArchiveDiff(frozenset(), new, ()))
-        self._record_newest(config, remote, (*copied, *self._newest))
-        return len(copied) == len(new)
+        batches = copy_policy.split_batches(new)
+        return self.copy(config, self._cluster, batches, self._newest) == len(new)
+
+    def delete(self, segments: Sequence[Segment]) -> None:
+        """Delete copies, and the leftovers of interrupted uploads that `read` has found."""
+        assert self._target, "call `read` first"  # noqa: S101
+        self._copied.delete(self._target, segments)
 
     def _take_uploads(self) -> tuple[Segment, ...] | None:
         new = self._uploads.take_new()
@@ -109,22 +95,18 @@ class SegmentCopier:
             self._copied.forget()  # Another unit may have been elected meanwhile.
         return new
 
-    def _copy(
-        self, config: keeper_files.Config, remote: rclone.Remote, changes: ArchiveDiff
-    ) -> list[Segment]:
-        copied: list[Segment] = []
-        for batch in changes.next_batches:
-            size = sum(segment.size for segment in batch)
-            pace = schedule.rate_limits(size, config.interval).transfer
-            source = Archive(self._store.primary(config).with_rate_limit(pace), config.folder)
-            with staging_folder(config, size, "archive segments") as folder:
-                if intact := source.download_intact(batch, folder):
-                    Archive(remote.with_rate_limit(pace), config.folder).upload_all(intact, folder)
-            if len(intact) < len(batch):
-                self._recorded.forget()  # The others may have been pruned since the listing.
-            copied += intact
-        self._copied.add(copied)
-        return copied
+    def _copy_batch(
+        self, config: keeper_files.Config, remote: rclone.Remote, batch: Sequence[Segment]
+    ) -> tuple[Segment, ...]:
+        size = sum(segment.size for segment in batch)
+        pace = schedule.rate_limits(size, config.interval).transfer
+        source = Archive(self._store.primary(config).with_rate_limit(pace), config.folder)
+        with staging_folder(config, size, "archive segments") as folder:
+            if intact := source.download_intact(batch, folder):
+                Archive(remote.with_rate_limit(pace), config.folder).upload_all(intact, folder)
+        if len(intact) < len(batch):
+            self._recorded.forget()  # The others may have been pruned since the listing.
+        return intact
 
     def _record_newest(
         self, config: keeper_files.Config, remote: rclone.Remote, stored: Iterable[Segment]

@@ -20,7 +20,7 @@ from backup.remote.selection import Choice
 from backup.restore import fetch
 from hook.backups.manager import Backups
 from keeper import host
-from keeper.backups import policy, replicator
+from keeper.backups import copy_policy, policy
 from support.any_record import replace
 from support.ports import closed_port
 
@@ -37,7 +37,7 @@ def unit(etcd, s3, copy, tmp_path, monkeypatch):
     monkeypatch.setattr(policy, "_MIN_LISTING_INTERVAL", 0.0)
     monkeypatch.setattr(policy, "_MAX_LISTING_INTERVAL", 1.0)
     monkeypatch.setattr(schedule, "_RETRY", (0.1, 0.1))
-    monkeypatch.setattr(replicator, "_LIST_INTERVAL", 0.5)
+    monkeypatch.setattr(copy_policy, "LIST_INTERVAL", 0.5)
     (tmp_path / "remote.json").write_text(s3.settings.to_json())
     (tmp_path / "copy.json").write_text(copy.settings.to_json())
     made = Unit(etcd, tmp_path, interval=3600.0, copy=str(tmp_path / "copy.json"))
@@ -87,7 +87,7 @@ def test_failures_of_secondary_remote_do_not_affect_backups(unit, etcd, s3, copy
     third = take(unit, etcd, s3, "the only one that is to stay")
     locked = unit.until(lambda s: s.copies == 3)
     assert locked.copy_error == ""
-    listing = replace(own, retention="last=1").recovery_points().listing
+    listing = replace(own, claimant=unit.config.claimant).recovery_points().listing
     assert {m.id: listing.copy_state(m.id) for m in listing.manifests} == {
         third: "yes",
         second: "locked",

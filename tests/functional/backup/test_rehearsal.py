@@ -104,7 +104,7 @@ def test_keeper_prunes_nothing_while_an_option_is_refused(production, configured
     backups.node.state.settings = Settings(problem=problem)
     backups.configure_keeper()
     (config,) = configured
-    keeps_backups = config.retention_policy == schedule.Retention()
+    keeps_backups = schedule.Retention.parse(config.retention) == schedule.Retention()
     keeps = {keeps_backups, config.archive_retention == 0, config.keeps_local_snapshots}
     assert keeps == {bool(problem)}
 

@@ -13,6 +13,8 @@ import math
 import types
 from typing import TYPE_CHECKING, Any
 
+from msgspec import structs
+
 import errors
 from backup import verify
 from backup.catalog import manifest as backup_manifest
@@ -295,6 +297,7 @@ def create_backup(_: object, __: object, catalog: Catalog, *___: object, **given
             world.tied.add(manifest.id)
         if snapshot.damaged:
             world.known_damaged.add(manifest.id)
+    manifest = structs.replace(manifest, on_demand=given.get("on_demand", False))
     return catalog.publish(manifest, content, None, comparison.finish)
 
 

@@ -37,7 +37,7 @@ FAULTS = (
     *("store_down", "store_read_only", "empty_store", "expire", "corrupt", "corrupt", "heal"),
 )
 # The fields of stored records that release 1.2 did not know.
-_NEW_FIELDS = ("last_write", "source_confirmed", "damage", "clusters")
+_NEW_FIELDS = ("last_write", "source_confirmed", "damage", "clusters", "retention", "earlier")
 _PROCESS_MODULES = ("keeper.", "etcd.client.election", "backup.pitr.journal", "machine.waiting")
 
 
@@ -138,9 +138,13 @@ class Events(Runner):
         world, before = self.world, self.world.app.options
         self.wait(0)
         self.configure(**self.draw_retention())
-        if world.app.options != before:
-            for each in world.app.heir_of:
-                world.promised.pop(each, None)
+        for each in world.app.heir_of & world.promised.keys():
+            backups, archive = world.promised[each]
+            same = {name: world.app.options[name] == value for name, value in before.items()}
+            world.promised[each] = (
+                backups if same["retention"] else "",
+                archive if same["archive_retention"] else 0.0,
+            )
 
     def on_change_auth(self) -> None:
         cluster = self.world.app.cluster

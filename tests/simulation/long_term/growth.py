@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from backup import keeper_files, schedule
-from backup.pitr import archive
+from backup.pitr import archive, pruning
 from backup.pitr.recovery_points import RecoveryPoints
 from hook.context.settings import Settings
 from keeper.backups import retention
@@ -33,7 +33,7 @@ class Backups(Participant):
         listing = catalog.read()
         assert set(listing.authentic) == {each.id for each in listing.manifests}
         points = RecoveryPoints(listing, changes.list_segments())
-        needed, old = points.plan_pruning(points.retention_cutoff(settings.archive_retention))
+        needed, old = pruning.plan(points, lambda _: now - settings.archive_retention)
         changes.delete(old)
         listing = replace(listing, archive_bases=needed)
         expired = listing.expired_ids(schedule.Retention.parse(settings.backup_retention), now)

@@ -6,10 +6,12 @@ import pathlib
 import types
 
 import pytest
+from msgspec import structs
 
 from backup import worker
 from backup.admin import operations
 from backup.catalog.listing import Listing
+from backup.catalog.owner import RetentionOptions
 from support import memory_store
 from unit.backup.fixed_catalog import CLAIMANT, Folder
 from unit.backup.sample_manifests import NOW
@@ -28,7 +30,6 @@ def ours(monkeypatch: pytest.MonkeyPatch):
         about=None,
         workdir=pathlib.Path("/nowhere"),
         cluster=worker.Cluster((), "", None),  # type: ignore[arg-type]
-        retention="last=1",
-        claimant=CLAIMANT,
+        claimant=structs.replace(CLAIMANT, retention=RetentionOptions("last=1")),
     )
     return commands, folder

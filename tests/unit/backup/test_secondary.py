@@ -13,12 +13,10 @@ from backup.remote import error_map, selection
 from backup.remote.error_map import RemoteError
 from backup.remote.selection import Choice
 from backup.remote.settings import RemoteSettings
-from backup.secondary import ArchiveDiff
 from errors import BackupError
 from support import memory_store
 from support.any_record import replace
 from unit.backup.fixed_catalog import Folder
-from unit.backup.pitr.sample_archive import base, segment
 from unit.backup.sample_manifests import NOW, manifest
 
 ALL = schedule.Retention()
@@ -40,28 +38,6 @@ def backups(count: int = 3) -> list:
 
 def listed(*found) -> Listing:
     return Listing(tuple(found), authentic=frozenset(m.id for m in found))
-
-
-def test_missing_verified_backups_are_copied():
-    one, two, three = backups()
-    new = manifest(NOW + 60, revision=200)
-    first = listed(new, one, two, three)
-    assert secondary.backups_to_copy(first, listed(), ALL, NOW, True) == (one, two, three)
-    assert secondary.backups_to_copy(first, listed(two), ALL, NOW, True) == (one, three)
-    last = schedule.Retention(last=2)
-    assert secondary.backups_to_copy(first, listed(), last, NOW, True) == (one, two)
-    assert secondary.backups_to_copy(first, listed(one, two), last, NOW, True) == ()
-    pinned = replace(first, pins={three.id: pins.BackupPin("why", "etcd/0", NOW)})
-    assert secondary.backups_to_copy(pinned, listed(one, two), last, NOW, True) == (three,)
-
-
-def test_unsigned_backups_are_not_copied():
-    one, two, _ = backups()
-    first = replace(listed(one, two), authentic=frozenset({two.id}))
-    assert secondary.backups_to_copy(first, listed(), ALL, NOW, True) == (two,)
-    forged = replace(first, authentic=frozenset())
-    assert secondary.backups_to_copy(forged, listed(), ALL, NOW, True) == ()
-    assert secondary.backups_to_copy(forged, listed(), ALL, NOW, False) == (one, two)
 
 
 def test_merged_listing_has_each_backup_once():
@@ -125,37 +101,6 @@ def test_unreachable_secondary_is_reported():
     assert "which backups have a copy" in found.problems[0]
     with pytest.raises(RemoteError):
         secondary.read(UnreachableFolder(listed()), UnreachableFolder(listed()))
-
-
-def test_archive_is_copied_in_batches_and_pruned():
-    old, *recorded = [segment(first, first + 9) for first in range(51, 451, 10)]
-    copied = Listing((base(100), base(50)))
-    found = secondary.diff_archives((old, *recorded), (old,), copied, 0.0)
-    assert found.missing == tuple(recorded) and found.old == ()
-    assert found.needed == {base(50).id} and found.next_batches == (tuple(recorded),)
-    later = secondary.diff_archives((old, *recorded), (old, recorded[0]), copied, 200.0)
-    assert later.needed == {base(100).id} and later.old == (old, recorded[0])
-    assert later.missing == tuple(s for s in recorded if s.first > 100)
-    other = replace(recorded[0], cluster_id=8)
-    large = replace(recorded[1], size=1 << 30)
-    for missing in ((recorded[0], large), (large, old)):
-        assert ArchiveDiff(frozenset(), missing, ()).next_batches == (missing[:1],)
-    assert ArchiveDiff(frozenset(), (old, other), ()).next_batches == ((old,), (other,))
-
-
-def test_partial_segment_is_copied_again():
-    """On a file-based remote, a unit that dies while copying leaves a partial segment."""
-    whole = segment(51, 60)
-    for size, missing in ((4, (whole,)), (10, ()), (-1, ())):  # some stores report no size
-        there = replace(whole, size=size)
-        found = secondary.diff_archives((whole,), (there,), Listing((base(50),)), 0.0)
-        assert found.missing == missing
-
-
-def test_secondary_keeps_archive_lost_by_primary():
-    recorded = tuple(segment(first, first + 9) for first in range(51, 451, 10))
-    copied = Listing((base(50),))
-    assert secondary.diff_archives((), recorded, copied, 0.0) == (frozenset({base(50).id}), (), ())
 
 
 RCLONE = "[near]\ntype = sftp\n[far]\ntype = sftp\n"

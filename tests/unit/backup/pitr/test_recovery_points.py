@@ -14,7 +14,7 @@ from backup.admin.restore_target import RestoreTarget
 from backup.catalog.listing import Listing
 from backup.catalog.manifest import Manifest
 from backup.catalog.signing import Keys
-from backup.pitr import archive, history, recovery_points
+from backup.pitr import archive, history, pruning, recovery_points
 from backup.pitr.history import HistoryReader, RecoveryPoint
 from backup.pitr.recovery_points import RebuildPlan, RecoveryPointError, RecoveryPoints
 from support import memory_store, targets
@@ -50,7 +50,7 @@ def test_forged_segments_are_ignored():
     found = held(base(50), *recorded_with(*ours, further, foreign, keys=keys))
     assert found.plan_rebuild(75).segments == tuple(ours) and found.windows[-1].last == 80
     assert found.segment_at(76) == ours[-1]
-    assert set(found.plan_pruning(0.0)[1]).isdisjoint(ours)
+    assert set(pruning.plan(found, lambda _: 0.0)[1]).isdisjoint(ours)
 
 
 def test_forged_backups_are_not_used_as_base():
@@ -60,7 +60,7 @@ def test_forged_backups_are_not_used_as_base():
     listing = Listing((*reversed(nearer), ours), authentic=frozenset({ours.id}))
     found = RecoveryPoints(listing, changes)
     assert found.plan_rebuild(75) == RebuildPlan(75, ours, changes)
-    assert found.plan_pruning(80.0) == (frozenset({ours.id}), ())
+    assert pruning.plan(found, lambda _: 80.0) == (frozenset({ours.id}), ())
     alone = replace(found, segments=())
     assert alone.plan_rebuild(75, CLUSTER).base == nearer[0], (
         "an unsigned base is used, with a warning, if nothing else can restore the revision"
@@ -243,15 +243,9 @@ def test_restore_target_needs_either_time_or_revision(revision, named):
         targets.choose(own, revision, named)  # type: ignore[arg-type]
 
 
-def test_unlimited_retention_keeps_all():
-    found = held(base(90), base(50), *(segment(n, n + 9) for n in range(51, 91, 10)))
-    assert found.plan_pruning(found.retention_cutoff(0))[1] == ()
-    assert found.plan_pruning(found.retention_cutoff(86400))[1] == found.segments
-
-
 def test_pruning_keeps_base_backup_of_oldest_recovery_point():
     parts = [segment(n, n + 9) for n in range(51, 151, 10)]
-    needed, old = held(base(140), base(85), base(50), *parts).plan_pruning(since=105)
+    needed, old = pruning.plan(held(base(140), base(85), base(50), *parts), lambda _: 105)
     assert needed == {base(85).id}
     assert [s.last for s in old] == [60, 70, 80]
 
@@ -289,8 +283,8 @@ def test_unusable_time_is_rejected(text):
 def test_pruning_keeps_backup_after_gap():
     parts = (segment(51, 80), segment(101, 120), segment(121, 150))
     bases = (base(140), base(130), base(110), base(50))
-    assert held(*bases, *parts).plan_pruning(since=0)[0] == {base(50).id, base(110).id}
-    assert held(*bases, *parts).plan_pruning(since=110)[0] == {base(110).id}
+    assert pruning.plan(held(*bases, *parts), lambda _: 0)[0] == {base(50).id, base(110).id}
+    assert pruning.plan(held(*bases, *parts), lambda _: 110)[0] == {base(110).id}
 
 
 def test_pruning_keeps_base_backup_for_segments_between_gaps():
@@ -298,7 +292,7 @@ def test_pruning_keeps_base_backup_for_segments_between_gaps():
     parts = (segment(46, 54), segment(64, 70))
     bases = (base(105, 101), base(62, 42), base(42))
     assert held(*bases, *parts).plan_rebuild(50).base == base(62, 42)
-    assert held(*bases, *parts).plan_pruning(since=44)[0] == {base(62, 42).id}
+    assert pruning.plan(held(*bases, *parts), lambda _: 44)[0] == {base(62, 42).id}
 
 
 def test_revisions_that_depend_on_a_single_backup_are_listed():
@@ -312,9 +306,9 @@ def test_revisions_that_depend_on_a_single_backup_are_listed():
 
 
 def test_oldest_segments_expire_when_segment_limit_is_exceeded(monkeypatch):
-    monkeypatch.setattr(recovery_points, "MAX_SEGMENTS", 3)
+    monkeypatch.setattr(pruning, "MAX_SEGMENTS", 3)
     parts = [segment(n, n + 9) for n in range(51, 111, 10)]
-    _, old = held(base(80), base(50), *parts).plan_pruning(since=0)
+    _, old = pruning.plan(held(base(80), base(50), *parts), lambda _: 0)
     assert [s.last for s in old] == [60, 70, 80]
 
 
@@ -322,7 +316,7 @@ def test_archive_is_bounded_with_few_backups(
     monkeypatch,
 ):
     """Each hour adds a backup and ten segments. The last 20 hours must stay restorable."""
-    monkeypatch.setattr(recovery_points, "_MAX_CHAIN", 100)
+    monkeypatch.setattr(pruning, "_MAX_CHAIN", 100)
     retention, found = schedule.Retention(last=2), held()
     counts: list[int] = []
     for hour in range(1, 121):
@@ -330,7 +324,7 @@ def test_archive_is_bounded_with_few_backups(
         parts = [segment(at - 99 + n, at - 90 + n) for n in range(0, 100, 10)]
         backups = (base(at), *found.listing.manifests)
         found = held(*backups, *found.segments, *parts)
-        needed, old = found.plan_pruning(since=max(at - 2000, 0))
+        needed, old = pruning.plan(found, lambda _, at=at: max(at - 2000, 0))
         listing = replace(found.listing, archive_bases=needed)
         listing = listing.without(listing.expired_ids(retention, at))
         found = RecoveryPoints(listing, tuple(s for s in found.segments if s not in old))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from backup.pitr import archive, recovery_points
+from backup.pitr import archive, pruning
 from backup.pitr.recovery_points import RecoveryPoints
 from backup.remote import rclone
 from backup.remote import settings as remote_settings
@@ -16,7 +16,7 @@ SEGMENTS = [archive.Segment(7, n, n, n, n + 1, "0" * 32) for n in range(2, 102)]
 
 @pytest.fixture
 def store(monkeypatch: pytest.MonkeyPatch) -> memory_store.Store:
-    monkeypatch.setattr(recovery_points, "MAX_SEGMENTS", 15)
+    monkeypatch.setattr(pruning, "MAX_SEGMENTS", 15)
     monkeypatch.setattr(archive, "NEWEST_LISTED", 20)
     monkeypatch.setattr(archive, "OLDEST_LISTED", 5)
     made = memory_store.Store()
@@ -29,7 +29,7 @@ def store(monkeypatch: pytest.MonkeyPatch) -> memory_store.Store:
 def prune(store: memory_store.Store) -> RecoveryPoints:
     recorded = archive.Archive(store, "here")
     found = RecoveryPoints(memory_store.folder(store).read(), recorded.list_segments())
-    recorded.delete(found.plan_pruning(0.0)[1])
+    recorded.delete(pruning.plan(found, lambda _: 0.0)[1])
     return found
 
 

@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING
 import pytest
 
 from backup import archiver_status
-from backup.catalog.write_access import Claimant
 from backup.continuity.assessment import Stored, assess
 from backup.pitr import archive
 from backup.pitr.recovery_points import RecoveryPoints
@@ -35,7 +34,7 @@ def record(store: memory_store.Store, first: int, last: int, days: float) -> Non
 
 def assess_folder(store: memory_store.Store):
     stored = Stored("here", memory_store.folder(store).read(), has_keys=False)
-    return assess(stored, Claimant(), 7)
+    return assess(stored, keeper_config.build(archive_retention=DAY).claimant, 7)
 
 
 def test_pruning_keeps_older_segments_after_base_backup_is_deleted(store, tmp_path):

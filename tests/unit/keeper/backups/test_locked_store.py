@@ -59,7 +59,9 @@ def copied(
     store: memory_store.Store, config: keeper_files.Config, tmp_path: pathlib.Path
 ) -> dict[str, object]:
     """Run one round of copying, and return its status fields."""
-    return structs.asdict(Replicator(tmp_path / "copies")._sync(build_copy_job(config, store)))
+    return structs.asdict(
+        Replicator(tmp_path / "copies")._sync(build_copy_job(config, store)).status
+    )
 
 
 def test_locked_pin_does_not_block_copies(store, second, config, tmp_path):
