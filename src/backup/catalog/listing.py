@@ -164,6 +164,10 @@ class Listing(records.PartlyCompared, frozen=True, dict=True):
             stored_ids=self.stored_ids | {manifest.id},
         )
 
+    def with_owner(self, owner: catalog_owner.FolderOwner) -> Listing:
+        """Return a copy of this listing with the owner file that was just written."""
+        return structs.replace(self, owner=owner, has_owner_file=True, owner_is_outdated=False)
+
     def without(self, ids: Collection[str]) -> Listing:
         """Return this listing without the given backups."""
         kept = tuple(m for m in self.manifests if m.id not in ids)

@@ -154,10 +154,11 @@ class Assessment(msgspec.Struct, frozen=True, dict=True):
 
     @property
     def is_recorded(self) -> bool:
-        """Whether the owner file is claimed, and also has the present retention."""
+        """Whether the owner file is claimed, and also has the present retention and encryption."""
         owner = self.listing.owner
         wanted = self.owner_record
         kept = owner and (owner.retention, owner.earlier) == (wanted.retention, wanted.earlier)
+        kept = kept and not self.listing.owner_is_outdated
         return bool(self.is_claimed and kept) or not self.claimant.application
 
     @property

@@ -99,7 +99,7 @@ class BackupFolder:
         """Record this application as the folder's owner."""
         owner = self._assessed.owner_record
         self._catalog.write_owner(owner)
-        self._use(structs.replace(self._listing, owner=owner, has_owner_file=True))
+        self._use(self._listing.with_owner(owner))
 
     def renew(self, backup_ids: Iterable[str], *, marker: bool) -> None:
         """Write some pins again, and with `marker`, the record of a revert."""

@@ -207,7 +207,7 @@ def _claim(catalog: Catalog, copies: Assessment, *, required: bool) -> Listing:
         if required or not error.protected:
             raise
         return listing
-    return structs.replace(listing, owner=owner, has_owner_file=True)
+    return listing.with_owner(owner)
 
 
 def _set_pins(catalog: Catalog, listing: Listing, step: copy_policy.SetPins) -> Listing:
