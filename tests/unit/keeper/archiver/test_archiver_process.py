@@ -20,6 +20,7 @@ from etcd.changelog.segment import RevisionReading
 from etcd.client import responses
 from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import Stamp
+from keeper.archiver import policy, poller
 from keeper.archiver import process as archiver_process
 from keeper.archiver.process import Archiver
 from keeper.archiver.start import Base
@@ -94,7 +95,7 @@ def archiving(store: Any, tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatc
     config = keeper_config.build(archive_interval=1.0)
     made = Archiver(config, tmp_path / "spool", Base(10, 1.0, 3, 8, False), lambda _: None)
     minute = time.time_ns() - 60 * 10**9
-    monkeypatch.setattr(archiver_process.poller, "_MAX_LAG", 30.0)
+    monkeypatch.setattr(poller, "_MAX_LAG", 30.0)
     made._poller._samples.append(RevisionReading(minute, 12, minute))
     return made
 
@@ -113,7 +114,7 @@ def test_segment_takes_generation_from_the_data_on_disk(archiving, tmp_path):
 def test_hash_waits_for_a_segment_that_a_replay_reads(archiving):
     hashed, start = responses.HashKV(99, -1, 10), archiving._choose_start()
     archiving._poller.add_hash(hashed)
-    archiving._finish_segment(archiving._open_segment(start))
+    archiving._finish_segment(archiving._open_segment())
     with pytest.raises(errors.UnreachableError):
         archiving._watch(start, "here")
     headers = map(segment.read_header_at, archiving._spool.folder.rglob("*.seg"))
@@ -130,7 +131,7 @@ def test_outage_skips_no_revision(archiving):
     with pytest.raises(errors.UnreachableError):
         archiving._watch(archiving._choose_start(), "here")
     assert [(s.first, s.last) for s in archiving._spool.waiting()] == [(11, 15)]
-    assert archiving.status.gap == ""
+    assert archiving.reporter.status.gap == ""
 
 
 @pytest.mark.parametrize("written", [True, False])
@@ -139,7 +140,7 @@ def test_segment_deadline_is_set_only_after_a_change(archiving, monkeypatch, wri
     monkeypatch.setattr(watch_stream, "WatchStream", lambda *_: stream)
     with pytest.raises(errors.UnreachableError):
         archiving._watch(archiving._choose_start(), "here")
-    assert stream.wanted == ({archiving._began + 1.0} if written else set())
+    assert stream.wanted == ({archiving._progress.opened_at + 1.0} if written else set())
 
 
 def test_stalled_watch_requests_backup(archiving, monkeypatch):
@@ -148,10 +149,10 @@ def test_stalled_watch_requests_backup(archiving, monkeypatch):
         archiving._watch(archiving._choose_start(), "here")
     later = time.time_ns() + 40 * 10**9
     monkeypatch.setattr(time, "time_ns", lambda: later)
-    archiving._checked_at = 0.0
+    archiving._advance(checked_at=0.0)
     with pytest.raises(errors.GapError, match="revisions behind"):
         archiving._watch(archiving._choose_start(), "here")
-    assert archiving._choose_start() == 15 == archiving.status.gap_end
+    assert archiving._choose_start() == 15 == archiving.reporter.status.gap_end
 
 
 def test_clock_moving_backwards_requests_one_backup(archiving, monkeypatch):
@@ -161,10 +162,10 @@ def test_clock_moving_backwards_requests_one_backup(archiving, monkeypatch):
     archiving._check_auth()
     monkeypatch.setattr(time, "time", lambda: now)
     archiving._publish_status()
-    assert archiving.status.wanted == now
+    assert archiving.reporter.status.wanted == now
     monkeypatch.setattr(time, "time", lambda: now + 1)
     archiving._publish_status()
-    assert archiving.status.wanted == now
+    assert archiving.reporter.status.wanted == now
 
 
 def test_changed_users_request_backup(
@@ -172,10 +173,10 @@ def test_changed_users_request_backup(
 ):
     """The change may have happened while no archiver was running."""
     for state, wanted in ((None, False), (auth.AuthState(4, False), True)):
-        archiving._poller.auth, archiving._checked_at = state, 0.0
+        archiving._poller.auth = state
         archiving._poller._samples.clear()
-        archiving._check_progress(10)
-        assert bool(archiving.status.wanted) is wanted
+        archiving._check_lag(10, measure=False)
+        assert bool(archiving.reporter.status.wanted) is wanted
 
 
 def test_truncated_segment_is_archived_again(archiving, store):
@@ -194,14 +195,16 @@ def test_gap_of_a_predecessor_requests_backup(archiving, store, resumed, gap_end
     stored = archive.Segment(7, resumed, 14, 1.0, 2.0, digest)
     store.child("here/archive").put_bytes(stored.name, b"changes")
     assert archiving._choose_start() == 14
-    assert archiving.status.gap_end == gap_end
+    assert archiving.reporter.status.gap_end == gap_end
 
 
 def test_archiver_does_not_resume_from_unsigned_segment(archiving, store):
     """Otherwise anyone with write access could cause a gap that no restore can cross."""
-    archiving._keys = Keys().rotated(time.time())
+    archiving._predecessor._keys = Keys().rotated(time.time())
     digest = hashlib.sha256(b"changes").hexdigest()[:32]
-    ours = archive.Segment(7, 1, 5, 1.0, 2.0, digest).signed(archiving._keys, time.time())
+    ours = archive.Segment(7, 1, 5, 1.0, 2.0, digest).signed(
+        archiving._predecessor._keys, time.time()
+    )
     theirs = archive.Segment(7, 6, 14, 2.0, 3.0, digest)
     for stored in (ours, theirs):
         store.child("here/archive").put_bytes(stored.name, b"changes")
@@ -244,7 +247,7 @@ def test_bad_downloads_delete_one_segment_at_most(archiving, store, monkeypatch)
         segment = archive.Segment(7, first, first + 2, 1.0, 2.0, "0" * 32)
         store.child("here/archive").put_bytes(segment.name, b"changes")
     monkeypatch.setattr(archive.Archive, "is_intact", lambda *_: False)
-    archiving._archive_end()
+    archiving._predecessor.find_end(7, archiving._base)
     assert [segment.last for segment in archive.Archive(store, "here").list_segments()] == [3, 6]
 
 
@@ -263,7 +266,7 @@ def test_stale_download_deletes_no_segment(archiving, store, monkeypatch):
     store.child("here/archive").put_bytes(segment.name, b"changes")
     (left := archiving._spool.folder / "last").mkdir()
     (left / "segment.part").write_bytes(b"other")
-    archiving._archive_end()
+    archiving._predecessor.find_end(7, archiving._base)
     assert archive.Archive(store, "here").list_segments() == (segment,)
 
 
@@ -282,7 +285,7 @@ def test_uploading_segment_is_not_deleted(archiving, store, monkeypatch):
         return found
 
     monkeypatch.setattr(archive.Archive, "is_intact", looked)
-    archiving._archive_end()
+    archiving._predecessor.find_end(7, archiving._base)
     archiving._spool.upload_waiting()
     assert [each.last for each in archive.Archive(store, "here").list_segments()] == [9]
 
@@ -304,7 +307,7 @@ def test_resuming_from_backup_reports_gap(archiving, store, monkeypatch, last, g
         archive.Segment(7, 1, last, 1.0, 2.0, digest).name, b"changes"
     )
     monkeypatch.setattr(Etcd, "has_revision", lambda _, revision: revision >= 10)
-    assert archiving._choose_start() == 10 and archiving.status.gap == gap
+    assert archiving._choose_start() == 10 and archiving.reporter.status.gap == gap
 
 
 def test_archiver_skips_oversized_revision_and_asks_for_backup(archiving, monkeypatch):
@@ -318,18 +321,18 @@ def test_archiver_skips_oversized_revision_and_asks_for_backup(archiving, monkey
     archiving.drain()  # makes `run` return after one attempt
     archiving.run()
     assert archiving._choose_start() == Etcd.newest
-    assert archiving.status.gap and archiving.status.gap_end
+    assert archiving.reporter.status.gap and archiving.reporter.status.gap_end
 
 
 def test_archiver_finishes_full_segments_while_catching_up(archiving, monkeypatch):
-    monkeypatch.setattr(archiver_process, "_SEGMENT_SIZE", 1)
+    monkeypatch.setattr(policy, "_SEGMENT_SIZE", 1)
     with pytest.raises(errors.UnreachableError):
         archiving._watch(archiving._choose_start(), "here")
     assert [s.last for s in archiving._spool.waiting()] == [11, 12, 13, 14, 15]
 
 
 def test_archiver_drops_catch_up_segment_after_compaction(archiving, monkeypatch):
-    monkeypatch.setattr(archiver_process, "_SEGMENT_SIZE", 1)
+    monkeypatch.setattr(policy, "_SEGMENT_SIZE", 1)
     after = archiving._choose_start()
     monkeypatch.setattr(Etcd, "has_revision", lambda *_: False)
     with pytest.raises(errors.GapError):
@@ -349,7 +352,7 @@ def test_archiver_records_auth_enabled_flag_without_any_write(archiving, monkeyp
     (written,) = archiving._spool.waiting()
     with (archiving._spool.folder / written.name).open("rb") as file:
         assert segment.read_header(file).auth[-1].enabled
-    assert archiving.status.wanted
+    assert archiving.reporter.status.wanted
 
 
 def test_time_spent_on_huge_revision_does_not_count_as_lag(archiving, monkeypatch):
@@ -364,7 +367,7 @@ def test_time_spent_on_huge_revision_does_not_count_as_lag(archiving, monkeypatc
 
     monkeypatch.setattr(Stream, "__iter__", slowly)
     archiving._watch(archiving._choose_start(), "here")
-    assert archiving.status.gap == "" and not archiving._behind
+    assert archiving.reporter.status.gap == "" and not archiving._progress.abandoned
 
 
 def test_large_backlog_is_left_to_a_backup(archiving, monkeypatch):
@@ -372,4 +375,4 @@ def test_large_backlog_is_left_to_a_backup(archiving, monkeypatch):
     monkeypatch.setattr(archiver_process.blocking, "SMALL_DATABASE", 0)
     monkeypatch.setattr(archiver_process.backlog, "is_too_large", lambda *_: True)
     assert archiving._choose_start() == 20
-    assert archiving.status.gap and archiving.status.gap_end
+    assert archiving.reporter.status.gap and archiving.reporter.status.gap_end
