@@ -24,7 +24,7 @@ from cluster.model.view import Alarm, Disk, DiskFacts, Member, Service, Unit
 from commands import etcd_admin
 from commands.backups import undelete
 from commands.framework import action_base
-from commands.recovery import recover_preview, restore_source
+from commands.recovery import newer_backups, recover, recover_preview, restore_source
 from etcd.admin import compact_defrag
 from etcd.admin.compact_defrag import DefragResult
 from etcd.datadir.root import DataRoot
@@ -278,6 +278,36 @@ def test_recover_does_not_choose_a_dead_units_disk(context, monkeypatch, tmp_pat
     assert "5 more revisions" in context.action_results["message"]
     with pytest.raises(testing.ActionFailed, match="newer data"):
         context.run(context.on.action("recover", params={"confirm": True}), before)
+
+
+@pytest.mark.parametrize(
+    ("reach", "damage", "refusal"),
+    [(41, "", "restore time=latest"), (0, "torn", "torn"), (40, "", ""), (None, "", "")],
+)
+def test_recover_stops_before_an_avoidable_loss(
+    context, monkeypatch, tmp_path, reach, damage, refusal
+):
+    monkeypatch.setattr(service, "DATA_ROOT", tmp_path)
+    own = Disk("one", facts=DiskFacts(2, 90, 40))
+    monkeypatch.setattr(DataRoot, "inspect_disk", lambda *_, **__: own)
+    monkeypatch.setattr(newer_backups, "find_revision", lambda _: reach)
+    monkeypatch.setattr(recover_preview, "damage_warning", lambda *_: damage)
+    started = []
+    monkeypatch.setattr(recover, "_start", lambda _, unit: started.append(unit))
+    record = Generation(1, "one", generation.Source.SURVIVOR, (), confirmed=True)
+    relation = testing.PeerRelation(
+        "cluster", local_app_data={"generation": schema.encode_generation(record)}
+    )
+    before = testing.State(relations={relation}, leader=True)
+    context.run(context.on.action("recover"), before)
+    assert ("restore time=latest dry-run=true" in context.action_results["run"]) == (reach == 41)
+    params = {"confirm": True}
+    if refusal:
+        with pytest.raises(testing.ActionFailed, match=refusal):
+            context.run(context.on.action("recover", params=params), before)
+        params["unit"] = "etcd/0"
+    context.run(context.on.action("recover", params=params), before)
+    assert started == ["etcd/0"]
 
 
 def test_recover_preview_names_units_that_have_not_reported():

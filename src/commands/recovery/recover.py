@@ -19,6 +19,8 @@ from values import juju_run
 
 _QUICK_QUORUM_CHECK = 1.0  # seconds
 _HAS_QUORUM = "The cluster has quorum, so there is nothing to recover"
+_BACKUPS_UNKNOWN = "The backups cannot be read now, so the charm cannot tell if they are newer"
+_PREVIEW_RESTORE = "restore time=latest dry-run=true"
 
 
 class _Survivors(msgspec.Struct, frozen=True):
@@ -54,6 +56,7 @@ def _recover(host: ActionHost, unit: str, confirm: bool) -> dict[str, Any]:
         chosen = _choose_newest(survivors)
         if confirm:
             _check_none_is_newer(node, survivors, chosen)
+            _check_loses_least(host, chosen, survivors.disks[chosen])
 
     loss = _describe_loss(node, survivors, chosen)
     if confirm:
@@ -120,6 +123,32 @@ def _check_none_is_newer(node: Node, survivors: _Survivors, chosen: str) -> None
         )
 
 
+def _check_loses_least(host: ActionHost, chosen: str, disk: DiskFacts) -> None:
+    """Raise `ActionError` if the data that the charm chose is older than the backups, or unsound.
+
+    A remote that cannot be read stops nothing, because it may be lost with the other members.
+    """
+    reach = newer_backups.find_revision(host) or 0
+    if reach > disk.revision:
+        raise ActionError(f"Nothing was changed. {_describe_newer(host, chosen, disk, reach)}")
+    if damage := recover_preview.damage_warning(host.node, chosen, disk):
+        raise ActionError(
+            f"Nothing was changed. {damage}. For the choices, run "
+            f"{juju_run.quoted(host.node.unit, 'recover')}"
+        )
+
+
+def _describe_newer(host: ActionHost, chosen: str, disk: DiskFacts, reach: int) -> str:
+    """Return the command for each choice, given backups that reach beyond the chosen disk."""
+    restore = juju_run.quoted(host.application, _PREVIEW_RESTORE)
+    anyway = juju_run.quoted(host.node.unit, f"recover unit={chosen} confirm=true")
+    return (
+        f"The backups reach revision {reach}, but the database of {chosen} ends at "
+        f"{disk.revision}. To keep those writes, start with {restore}. To use that disk anyway, "
+        f"run {anyway}"
+    )
+
+
 def _describe_loss(node: Node, survivors: _Survivors, chosen: str) -> str:
     """Return which units are down, any damage to the chosen data, and which writes are lost."""
     down = recover_preview.describe_down(sorted(survivors.down)) if survivors.down else ""
@@ -137,15 +166,20 @@ def _summarize_disks(disks: Mapping[str, DiskFacts]) -> dict[str, str]:
 
 
 def _preview(host: ActionHost, chosen: str, disk: DiskFacts, loss: str) -> dict[str, Any]:
-    """Return the results that describe the recovery, and the command that starts it."""
+    """Return the results that describe the recovery, and the command that loses least."""
     node = host.node
     members, advice = recover_preview.check_other_members(node, chosen)
-    warning = newer_backups.compare(host, disk.revision)
+    command = juju_run.command(node.unit, f"recover unit={chosen} confirm=true")
+    reach = newer_backups.find_revision(host)
+    backups = _BACKUPS_UNKNOWN if reach is None else ""
+    if reach and reach > disk.revision:
+        backups = _describe_newer(host, chosen, disk, reach)
+        command = juju_run.command(host.application, _PREVIEW_RESTORE)
     needed = recover_preview.describe_needed_machine(chosen) if chosen != node.unit else ""
     return {
         "members": members,
-        "message": ". ".join(filter(None, (warning, loss, advice, needed))),
-        "run": juju_run.command(node.unit, f"recover unit={chosen} confirm=true"),
+        "message": ". ".join(filter(None, (backups, loss, advice, needed))),
+        "run": command,
     }
 
 

@@ -1,4 +1,4 @@
-"""The preview of `recover` compares the surviving disk with the backups."""
+"""`recover` finds out how far the backups reach."""
 
 from __future__ import annotations
 
@@ -12,8 +12,6 @@ from backup.remote.error_map import Kind, RemoteError
 from commands.recovery import newer_backups
 from unit.backup.pitr.sample_archive import base, segment
 
-RESTORE = "juju run etcd/leader restore time=latest dry-run=true"
-
 
 def host(read_points, refusal=""):
     operations = SimpleNamespace(recovery_points=read_points)
@@ -26,17 +24,13 @@ def unreachable():
     raise RemoteError(Kind.UNREACHABLE, "no route")
 
 
-@pytest.mark.parametrize(
-    ("archived", "disk", "better"), [((), 9, True), ((), 10, False), ((20, 30), 25, True)]
-)
-def test_restore_is_advised_only_if_it_keeps_more(archived, disk, better):
+@pytest.mark.parametrize(("archived", "reach"), [((), 10), ((20, 30), 30)])
+def test_backups_reach_the_end_of_the_archive(archived, reach):
     listing = Listing(()).with_backup(base(10))
     points = RecoveryPoints(listing, tuple(segment(last - 9, last) for last in archived))
-    warning = newer_backups.compare(host(lambda: points), disk)
-    assert bool(warning) == (RESTORE in warning) == better
+    assert newer_backups.find_revision(host(lambda: points)) == reach
 
 
-def test_unreadable_remote_only_adds_a_note():
-    warning = newer_backups.compare(host(unreachable), 5)
-    assert warning and RESTORE not in warning
-    assert newer_backups.compare(host(unreachable, "no remote is configured"), 5) == ""
+def test_unreadable_remote_differs_from_no_remote():
+    assert newer_backups.find_revision(host(unreachable)) is None
+    assert newer_backups.find_revision(host(unreachable, "no remote is configured")) == 0
