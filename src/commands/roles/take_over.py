@@ -32,9 +32,10 @@ if TYPE_CHECKING:
 
 _CLASSIC_NAME = re.compile(r"[a-z][a-z0-9-]*[a-z][0-9]+")  # such as etcd0
 _OVERRIDE = "The parameter force skips this check, and cuts such clients off"
-_CLASSIC_WARNING = (
-    "If the classic charm runs the old members, remove its units one at a time instead. Each "
-    "removes its own member, and its hook fails if that member is already gone"
+_REMOVE_CLASSIC_UNITS = (
+    "Nothing was changed. The old members are named like those of the classic charm. When no "
+    "client uses them, remove that charm's units one at a time. Each removes its own member, and "
+    "its hook would fail if that member were already gone"
 )
 
 
@@ -129,11 +130,11 @@ def _finish(host: ActionHost, confirm: bool, force: bool, drop_old_ca: bool) -> 
     _refuse_if(requests.finish_obstacle(view))
     results = _check_clients(node, old, refuse=confirm and not force)
     old_voters = sum(not member.learner for member in old)
-    warnings = [requests.tolerance_warning(node.application, old_voters, len(view.units))]
-    if node.external_ca and all(_CLASSIC_NAME.fullmatch(member.name) for member in old):
-        warnings.append(_CLASSIC_WARNING)
-    if any(warnings):
-        results["warning"] = ". ".join(filter(None, warnings))
+    if warning := requests.tolerance_warning(node.application, old_voters, len(view.units)):
+        results["warning"] = warning
+    is_classic = node.external_ca and all(_CLASSIC_NAME.fullmatch(member.name) for member in old)
+    if is_classic and not confirm:
+        return results | {"message": _REMOVE_CLASSIC_UNITS}
     if not confirm:
         return results | {
             "message": "Nothing was changed yet. Once the old members are removed, the takeover "

@@ -159,8 +159,9 @@ def _run_checks(node: Node, record: Upgrade) -> str:
     if info.auth_enabled and running[:2] == (3, 4) < to[:2]:
         return (
             "authentication is enabled, and etcd 3.4 and 3.5 cannot read each other's users. "
-            f"Run `juju config {node.application} authentication=false`, upgrade, then set it to "
-            "true. If you enabled authentication by hand, use `etcdctl auth disable` instead"
+            "To keep it on, restore a backup into a new application. To upgrade in place, with "
+            "every key open to every client meanwhile, set authentication=false until the end. If "
+            "you enabled it by hand, use `etcdctl auth disable` instead"
         )
     if to[:2] > running[:2] and (wrong := dry_run.membership_mismatches(saved, members)):
         return (

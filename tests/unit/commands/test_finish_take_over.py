@@ -1,4 +1,4 @@
-"""`finish-take-over` warns if the units tolerate fewer failures than the old members."""
+"""`finish-take-over` states a loss of fault tolerance, and suggests the safe next step."""
 
 from __future__ import annotations
 
@@ -30,3 +30,14 @@ def test_loss_of_fault_tolerance_is_stated(monkeypatch, confirm, members, units,
         assert f"`juju add-unit etcd -n {missing}`" in results["warning"]
     else:
         assert "warning" not in results
+
+
+@pytest.mark.parametrize(("name", "classic"), [("etcd2", True), ("cp-2", False)])
+def test_classic_members_are_left_to_their_own_units(monkeypatch, name, classic):
+    view = during(JOINING, replace(old(0), name=name), 0)
+    view = replace(view, units=(unit(0),))
+    node = types.SimpleNamespace(application="etcd", external_ca=True)
+    monkeypatch.setattr(take_over, "_observe", lambda _: (node, view, None))
+    monkeypatch.setattr(take_over, "_check_clients", lambda *_, **__: {})
+    results = take_over._finish(None, confirm=False, force=False, drop_old_ca=False)
+    assert ("confirm=true" in str(results)) != classic
