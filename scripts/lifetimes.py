@@ -75,9 +75,9 @@ ROWS = (
     (
         "The CRL",
         "Grows with each revocation",
-        f"Bounded to the {revocation._MAX_REVOKED:,} certificates that expire last. An entry "
-        f"is dropped {revocation._CLOCK_ALLOWANCE // 86400} days after its certificate expires. "
-        "etcd ignores the CRL's own dates.",
+        f"An entry is dropped {revocation._CLOCK_ALLOWANCE // 86400} days after its certificate "
+        f"expires. Beyond {revocation._MAX_REVOKED:,} entries, it is dropped at the expiry, but "
+        "never earlier. etcd ignores the CRL's own dates.",
     ),
     (
         "Databags",

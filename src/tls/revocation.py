@@ -22,7 +22,8 @@ if TYPE_CHECKING:
 _ENTRY = re.compile(r"([0-9a-f]{1,40}):([0-9]{1,12})")
 _MAX_ENTRY_LENGTH = 64  # characters, including the separator
 _MAX_PER_UNIT = 32  # If a unit has more certificates, those that expire last are kept.
-_MAX_REVOKED = 2000  # etcd reads the whole list on every handshake.
+# Beyond this many entries, expired ones go early, because etcd reads the list on every handshake.
+_MAX_REVOKED = 2000
 # Seconds to keep an entry after its certificate expires, in case this machine's clock is ahead.
 # A year is enough. If the clock were further ahead, every member's certificate would appear to
 # have expired anyway.
@@ -34,7 +35,7 @@ def parse_unit_serials(text: str) -> dict[str, int]:
 
     Malformed entries are skipped.
     """
-    return _read(text, _MAX_PER_UNIT)
+    return _newest(_read(text[: _MAX_ENTRY_LENGTH * _MAX_PER_UNIT]), _MAX_PER_UNIT)
 
 
 def parse_revoked_serials(text: str) -> dict[str, int]:
@@ -42,12 +43,17 @@ def parse_revoked_serials(text: str) -> dict[str, int]:
 
     Malformed entries are skipped.
     """
-    return _read(text, _MAX_REVOKED)
+    return _read(text)
 
 
-def _read(text: str, most: int) -> dict[str, int]:
-    matches = (_ENTRY.fullmatch(word) for word in text[: _MAX_ENTRY_LENGTH * most].split())
-    return latest({m[1].lstrip("0"): int(m[2]) for m in matches if m}, most)
+def _read(text: str) -> dict[str, int]:
+    matches = filter(None, map(_ENTRY.fullmatch, text.split()))
+    return {serial: int(match[2]) for match in matches if (serial := match[1].lstrip("0"))}
+
+
+def _newest(serials: Mapping[str, int], most: int) -> dict[str, int]:
+    """Return the entries that expire last, up to a count of `most`."""
+    return dict(sorted(serials.items(), key=lambda pair: (-pair[1], pair[0]))[:most])
 
 
 def to_text(serials: Mapping[str, int]) -> str:
@@ -55,24 +61,22 @@ def to_text(serials: Mapping[str, int]) -> str:
     return " ".join(f"{serial}:{until}" for serial, until in sorted(serials.items()))
 
 
-def latest(
-    serials: Mapping[str, int], most: int = _MAX_REVOKED, now: float = 0.0
-) -> dict[str, int]:
-    """Return the entries of `serials` that expire last, up to a count of `most`.
+def latest(serials: Mapping[str, int], now: float = 0.0) -> dict[str, int]:
+    """Return the revoked certificates that must stay listed at the Unix time `now`.
 
-    Entries that expired more than a year before `now` are omitted.
+    An entry always stays until it expires, because its certificate would be valid again otherwise.
     """
-    kept = sorted(serials.items(), key=lambda pair: (-pair[1], pair[0]))[:most]
+    newest = _newest(serials, _MAX_REVOKED)
     return {
         serial: until
-        for serial, until in sorted(kept)
-        if serial and until > now - _CLOCK_ALLOWANCE
+        for serial, until in sorted(serials.items())
+        if serial and until > now - (_CLOCK_ALLOWANCE if serial in newest else 0)
     }
 
 
 def merged(known: Mapping[str, int], published: Mapping[str, int]) -> dict[str, int]:
     """Combine a unit's recorded certificates with the certificates that it has just published."""
-    return latest({**known, **published}, _MAX_PER_UNIT)
+    return _newest({**known, **published}, _MAX_PER_UNIT)
 
 
 def render(signer: CA, serials: Mapping[str, int]) -> bytes:

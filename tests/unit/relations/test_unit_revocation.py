@@ -264,8 +264,12 @@ def test_serials_of_earlier_revision_are_published(juju, tmp_path: pathlib.Path)
     before = disk.load("peer")
     assert before
     facts.write_text(facts.read_text().replace(f'"serial": "{before.serial}", ', ""))
-    reread = disk.load("peer")
-    assert reread
-    assert reread.serial == ""
     databag = run_hook(juju, disk, "")
     assert before.serial in databag["extras"]
+
+
+def test_long_crl_drops_only_expired_certificates():
+    unexpired = {f"{number:040x}".replace("0", "f", 1): 5000 + number for number in range(3000)}
+    kept = revocation.latest({**unexpired, "1": 999}, now=1000)
+    assert revocation.parse_revoked_serials(revocation.to_text(kept)) == unexpired
+    assert revocation.latest({"1": 999}, now=1000) == {"1": 999}
