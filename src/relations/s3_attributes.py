@@ -20,6 +20,8 @@ _TOKEN = re.compile(r"[A-Za-z0-9_-]{1,64}")
 
 _ENCRYPTION = "x-amz-server-side-encryption"
 _KMS_KEY = "x-amz-server-side-encryption-aws-kms-key-id"
+# This also finds a malformed entry. A bucket key only changes the cost of the bucket's encryption.
+_ASKS_FOR_ENCRYPTION = re.compile(rf"{_ENCRYPTION}(?!-bucket-key)", re.IGNORECASE)
 # The headers that rclone can add to an upload. Content-Encoding is left out, because rclone would
 # then try to decode the object on download.
 _UPLOAD_HEADER = re.compile(
@@ -46,22 +48,26 @@ class Attributes(msgspec.Struct, frozen=True):
 
 
 def parse(text: str) -> Attributes:
-    """Parse `attributes`. Anything that cannot be applied becomes a warning, never an error.
+    """Parse `attributes`. A header that cannot be applied becomes a warning.
 
     s3-integrator 1/stable sends a JSON list, and later tracks send a comma-separated string. Each
     entry is `name=value` or `name: value`.
+
+    Raises:
+        ValueError: the text asks for an encryption that cannot be applied.
     """
     headers, warnings = _read_headers(text.strip())
     encryption = headers.pop(_ENCRYPTION, "")
     kms_key = headers.pop(_KMS_KEY, "")
     encryption = encryption or ("aws:kms" if kms_key else "")
     encryption = "AES256" if encryption.upper() == "AES256" else encryption.lower()
-    if problem := remote_settings.encryption_problem(encryption, kms_key):
-        warnings.append(
-            f"The encryption in the s3 relation's attributes is not applied: {problem}. The "
-            "bucket's default encryption is used unless s3-encryption is set."
+    problem = remote_settings.encryption_problem(encryption, kms_key)
+    if not encryption and _ASKS_FOR_ENCRYPTION.search(text):
+        problem = f"only {_ENCRYPTION}=VALUE and a KMS key are supported"
+    if problem:
+        raise ValueError(
+            f"the encryption in its attributes cannot be applied, so uploads stop: {problem}"
         )
-        encryption = kms_key = ""
     storage_class, acl = (
         headers.pop(name) if _TOKEN.fullmatch(headers.get(name, "")) else ""
         for name in ("x-amz-storage-class", "x-amz-acl")

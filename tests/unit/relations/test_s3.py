@@ -196,11 +196,10 @@ def test_kms_key_implies_kms_encryption():
         {"attributes": "{"},
         {"attributes": "5"},
         {"attributes": "[5"},
-        {"attributes": '["x-amz-server-side-encryption: rot13"]'},
         {"attributes": '["x-amz-acl=private\\ntype = sftp"]'},
         {"attributes": '["x-amz-meta-a=b\\r\\nHost: c"]'},
         {"attributes": "content-encoding=gzip"},
-        {"attributes": "x-amz-server-side-encryption-customer-key=hunter22"},
+        {"attributes": "x-amz-server-side-encryption-bucket-key-enabled=hunter22"},
         {"s3_api_version": "3"},
         {"delete_older_than_days": "30"},
     ],
@@ -210,6 +209,14 @@ def test_unapplied_setting_warns_and_changes_nothing_else(databag):
     (warning,) = settings.warnings
     assert warning.isprintable() and "hunter22" not in warning
     assert replace(settings, warnings=()) == settings_with()
+
+
+@pytest.mark.parametrize("rest", [": rot13", "-customer-key=hunter22", " AES256"])
+def test_encryption_that_cannot_be_applied_stops_uploads(rest):
+    given = {"bucket": "b", "access-key": "a", "secret-key": "s"}
+    found = s3.read(given | {"attributes": f"x-amz-server-side-encryption{rest}"}, "s3")
+    assert found.settings is None and "encryption" in found.message
+    assert "hunter22" not in found.message
 
 
 def test_unapplied_setting_is_logged_when_the_relation_changes(caplog):
