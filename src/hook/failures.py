@@ -6,8 +6,10 @@ import contextlib
 from collections.abc import Generator
 
 import ops
+from msgspec import structs
 
 import errors
+from backup import keeper_files
 from cluster.model.view import Service
 from etcd.server import service
 from hook import unit_status
@@ -34,9 +36,13 @@ def schedule_retry(
     removed, or if etcd is not running, because quorum then does not depend on this member. The
     old members of a takeover depend on it even when the whole application is being removed.
 
+    Unusable options need no retry, and nothing may expire until the operator corrects them.
+
     Raises:
         RemovalBlockedError: the other members could lose quorum if this unit went now.
     """
+    if isinstance(error, SettingsError):
+        _suspend_pruning()
     if isinstance(error, (SettingsError, ForeignEtcdError)):
         return
     with contextlib.suppress(errors.EtcdError):
@@ -53,6 +59,17 @@ def schedule_retry(
     if needed:
         charm.unit.status = ops.BlockedStatus(unit_status.from_error(error).printable)
         raise RemovalBlockedError(str(error)) from error
+
+
+def _suspend_pruning() -> None:
+    """Apply `Settings.prunes` without settings. The next full reconcile ends the suspension."""
+    with contextlib.suppress(OSError):  # The next hook tries again.
+        if config := keeper_files.CONFIG.read():
+            keeper_files.CONFIG.write(
+                structs.replace(
+                    config, retention="none", archive_retention=0.0, keeps_local_snapshots=True
+                )
+            )
 
 
 @contextlib.contextmanager
