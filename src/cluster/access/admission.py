@@ -13,6 +13,7 @@ from msgspec import structs
 
 from cluster.access import accounts, trust
 from cluster.access.model import CHARM_PREFIX, DB_USER, AccessGrant, Credential, Refusal, Rejection
+from values import juju_run
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
@@ -117,6 +118,7 @@ class Admission:
             return
         rejection = (
             self._check_authentication(request)
+            or self._check_version(request)
             or self._check_user(request, certificate)
             or self._check_prefix(request, certificate)
             or self._check_capacity(certificate)
@@ -145,6 +147,13 @@ class Admission:
             "authentication is off, so access cannot be limited to a prefix",
             accounts.describe_enabling(view.application),
         )
+
+    def _check_version(self, request: AccessRequest) -> Rejection | None:
+        view = self._view
+        if not view.prefix_leak or request.key in self.grants:
+            return None
+        upgrade = f"Start with {juju_run.quoted(view.application, 'upgrade')}"
+        return Rejection(Refusal.OUTDATED_ETCD, view.prefix_leak, upgrade)
 
     def _check_user(
         self, request: AccessRequest, certificate: ClientCertificate

@@ -105,6 +105,7 @@ class Refusal(enum.IntEnum):
     PREFIX = 4004
     TOO_MANY = 4005
     AUTHENTICATION_OFF = 4006
+    OUTDATED_ETCD = 4007
 
 
 class Rejection(NamedTuple):
@@ -318,6 +319,7 @@ class AccessView(msgspec.Struct, frozen=True):
         loaded_version: the oldest version of the trusted client certificates (`Trust.version`)
             that any running member has loaded.
         overlap: how long a replaced certificate keeps working.
+        prefix_leak: why the members cannot limit reads to a prefix, or "".
     """
 
     application: str
@@ -337,6 +339,7 @@ class AccessView(msgspec.Struct, frozen=True):
     loaded_version: int = 0
     overlap: Overlap = msgspec.field(default_factory=Overlap)
     shared_prefixes: tuple[str, ...] = ()
+    prefix_leak: str = ""
 
     @property
     def wants_authentication(self) -> bool:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Iterable, Mapping
 
 Version = tuple[int, int, int]
 MinorVersion = tuple[int, int]
@@ -44,6 +44,7 @@ _RANGE_AND_DEFRAG_BUGS = (
     "a client may read keys outside its prefix, and a power loss after "
     "defragmentation may damage a member's data"
 )
+_PREFIX_FIXES = ((3, 5, 37), (3, 6, 18), (3, 7, 5))  # the first releases without that read
 
 MINORS: Mapping[MinorVersion, Minor] = {
     # Before 3.4.38, defragmenting while a member catches up can corrupt that member's copy. 3.5
@@ -90,6 +91,18 @@ def is_later_patch(new: str, old: str) -> bool:
 def dotted(version: tuple[int, ...]) -> str:
     """Format a version as `3.5.16` or `3.5`."""
     return ".".join(map(str, version))
+
+
+def describe_prefix_leak(running: Iterable[str]) -> str:
+    """Return why a member of one of these versions cannot limit reads to a prefix, or ""."""
+    for version in sorted(filter(None, map(parse, running))):
+        fixed = next((each for each in _PREFIX_FIXES if version[:2] <= each[:2]), version)
+        if version < fixed:
+            return (
+                f"etcd {dotted(version)} lets a client read keys outside its prefix, which "
+                f"{dotted(fixed)} prevents"
+            )
+    return ""
 
 
 def outdated_warning(text: str) -> str:

@@ -18,6 +18,7 @@ from cluster.access import accounts, admission
 from cluster.access import plan as access_plan
 from cluster.access.accounts import AuthOperation
 from cluster.access.model import DB_USER, AccessView, AuthStore
+from cluster.model import versions
 from cluster.model.mode import RESTORES
 from cluster.model.overlap import describe_unconfirmed
 from cluster.model.repair import Repair
@@ -138,6 +139,7 @@ class _Reconcile:
             loaded_version=min(record.loaded_versions(node), default=0),
             overlap=node.peers.overlap(node.settings.authority_overlap),
             shared_prefixes=node.settings.shared_prefixes,
+            prefix_leak=versions.describe_prefix_leak(m.version for m in node.members or ()),
         )
         overlap = structs.replace(view.overlap, unconfirmed=self._unconfirmed(stored))
         return structs.replace(view, etcd=self._read_store(view), overlap=overlap)

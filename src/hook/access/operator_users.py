@@ -13,12 +13,14 @@ from msgspec import structs
 import errors
 from cluster.access import accounts
 from cluster.access.model import DB_USER, ROOT, AccessView, AuthStore, OperatorClient
+from cluster.model import versions
 from etcd.client import auth
 from hook.access import passwords, record, unrecorded
 from hook.certificates import operator_clients
 from relations.peer.schema import PeerError
 from tls.client_archive import BundleError
 from tls.issued import ADMIN, FULL_ACCESS, Access
+from values import juju_run
 
 if TYPE_CHECKING:
     import pathlib
@@ -165,6 +167,12 @@ def issue(
             f"certificate was issued. {accounts.describe_enabling(node.application)}. Then try "
             "again"
         )
+    leak = _find_prefix_leak(node) if access.prefix else ""
+    if leak and name not in grouped:  # A renewal is issued, or a working client would expire.
+        raise BundleError(
+            f"{leak}. No certificate was issued. Upgrade etcd first, starting with "
+            f"{juju_run.quoted(node.application, 'upgrade')}"
+        )
     if special and store.is_foreign(name):
         raise BundleError(
             f"etcd already has a user {name!r}. The charm did not create that user, and so will "
@@ -201,10 +209,17 @@ def issue(
     if node.peers.is_leader():
         node.schedule_reconcile_exactly(0)  # Juju sends the leader no event for its own write.
     allowed = describe_access(node, client, store, stored)
+    if leak:
+        allowed += ", and reads all keys until etcd is upgraded"
     if not store.enabled and allowed != ADMIN:
         allowed = f"{ADMIN} until authentication is on, then {allowed}"
     warning = _describe_missing_user(node, name) if allowed == _NO_ACCESS else ""
     return Issued(path, certificate, allowed, bool(password) and not kept, warning)
+
+
+def _find_prefix_leak(node: Node) -> str:
+    with node.client() as client:
+        return versions.describe_prefix_leak([client.status().version])
 
 
 def _check_access(

@@ -19,6 +19,7 @@ import errors
 from backup import keeper_files
 from cluster.access import trust
 from cluster.ca import rotation
+from cluster.model import versions
 from cluster.model.generation import Generation, Source
 from cluster.model.view import Disk, Etcd, Unit, View
 from etcd.client.api import Client
@@ -105,6 +106,7 @@ class Site:
         monkeypatch.setattr(repair_log.FILE, "path", self.folder / "repairs.json")
         for flag in (keeper_files.AUTH_CHANGED, keeper_files.AUTH_RECORDED):
             monkeypatch.setattr(flag, "path", self.folder / flag.path.name)
+        monkeypatch.setattr(versions, "_PREFIX_FIXES", ())  # The tests run on any etcd.
         monkeypatch.setattr(trust, "SETTLE", 0.0)
         monkeypatch.setattr(rotation, "RELATION_DELAY", 0.0)
         monkeypatch.setattr(client_archive, "PATH", self.folder / "credentials.tar.gz")

@@ -10,6 +10,7 @@ import pytest
 from ops import testing
 
 from cluster.access.model import Refusal
+from cluster.model import versions
 from cluster.model.generation import Snapshot
 from cluster.model.mode import Mode, Operation
 from etcd.client import auth
@@ -157,3 +158,15 @@ def test_gateway_password_survives_expiry_but_not_revocation(site):
     site.settle()
     login, second = issue()
     assert login == "new password" and second != first
+
+
+def test_etcd_that_leaks_reads_gets_renewals_but_no_new_prefix(site, monkeypatch):
+    site.configure(authentication=True)
+    site.issue("auditor", prefix="/app/")
+    monkeypatch.setattr(versions, "_PREFIX_FIXES", ((3, 99, 0),))
+    with pytest.raises(testing.ActionFailed, match="outside its prefix"):
+        site.issue("other", prefix="/app/")
+    assert "other" not in site.users()
+    site.issue("auditor", prefix="/app/")
+    assert "reads all keys" in site.results["access"]
+    site.issue("reader", read_only=True)

@@ -506,3 +506,12 @@ def test_inherited_user_stays_until_a_relation_claims_and_releases_it():
     leader.ask()
     leader.settle()
     assert "shop" not in leader.etcd.users
+
+
+def test_etcd_that_leaks_reads_keeps_grants_but_adds_none(serving):
+    serving.change(prefix_leak="etcd 3.5.16 leaks")
+    serving.ask(request(1, "app", name="renewed"), request(2, "other"))
+    assert codes(serving.settle()) == {2: Refusal.OUTDATED_ETCD}
+    assert serving.answered() == {1: "renewed"}
+    serving.change(prefix_leak="")
+    assert codes(serving.settle()) == {}
