@@ -106,6 +106,11 @@ restore:
       default: false
       description: |
         Restore data that holds no keys, although the cluster has some.
+    allow-incomplete-log:
+      type: boolean
+      default: false
+      description: |
+        Restore a copied data directory although its write-ahead log shows writes that are lost.
     allow-missing-hash:
       type: boolean
       default: false

@@ -70,6 +70,8 @@ class VerifiedFile(msgspec.Struct, frozen=True):
             not, if a temporary etcd has applied a write-ahead log.
         note: what the write-ahead log added or what was ignored, for the operator, or "".
         warning: which writes are lost because that log is incomplete, or "".
+        lacks_entries: the log shows entries that cannot be applied. A torn end or a missing log
+            does not show that.
     """
 
     copy: Copy
@@ -77,6 +79,7 @@ class VerifiedFile(msgspec.Struct, frozen=True):
     fingerprint: str
     note: str = ""
     warning: str = ""
+    lacks_entries: bool = False
 
 
 def verify(
@@ -121,7 +124,8 @@ def verify(
     if warning := _describe_loss(tail, result.revision):
         log.warning("Reading %s: %s", copy.name, warning)
     note = _describe_tail(tail, info.revision, result.revision) if logs else ""
-    return VerifiedFile(copy, result, f"{info.sha256}+{len(tail.requests)}", note, warning)
+    fingerprint = f"{info.sha256}+{len(tail.requests)}"
+    return VerifiedFile(copy, result, fingerprint, note, warning, lacks_entries=tail.lost > 0)
 
 
 def _cut_extra_bytes(path: pathlib.Path) -> int:

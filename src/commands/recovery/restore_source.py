@@ -84,6 +84,11 @@ def open_source(
         )
     allowed = params["allow-missing-hash"]
     with local_file.verified_file(node, str(path), allow_missing_hash=allowed) as file:
+        if file.lacks_entries and not params.get("allow-incomplete-log"):
+            raise ActionError(
+                f"Nothing was changed. {file.warning}. If there is no better data, add "
+                "`allow-incomplete-log=true`"
+            )
         notes = _file_notes(file, params)
         if not client_keys.in_file(file.copy.path):
             if source_checks.guards_keys(node, params):

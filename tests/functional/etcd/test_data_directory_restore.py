@@ -146,10 +146,13 @@ def test_data_from_older_minor_version_is_restored_and_newer_is_rejected(
 def test_warning_for_incomplete_wal_says_which_writes_are_lost(cluster, tmp_path):
     data_dir = crash(cluster)
     (log,) = wal.log_files(data_dir)
-    with log.open("rb") as file:
-        os.truncate(log, file.read(1 << 20).index(b"value-20"))
+    with log.open("r+b") as file:
+        damaged = file.read(1 << 20).index(b"value-20")
+        os.pwrite(file.fileno(), b"XXXXX", damaged)
+    assert read(data_dir, tmp_path).lacks_entries
+    os.truncate(log, damaged)
     torn = read(data_dir, tmp_path)
-    assert "after revision 21 are lost" in torn.warning
+    assert "after revision 21 are lost" in torn.warning and not torn.lacks_entries
     assert values(torn, tmp_path) == written(20)
 
     log.unlink()

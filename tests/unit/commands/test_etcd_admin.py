@@ -216,6 +216,7 @@ def test_restore_sends_only_given_sources(monkeypatch: pytest.MonkeyPatch, typed
     monkeypatch.setattr(AdminConfig, "read", lambda: AdminConfig(()))
     etcd_admin._run_command(etcd_admin.build_parser().parse_args(["restore", *typed]))
     usual = {"target": "", "skip-backup": False, "allow-empty": False, "allow-missing-hash": False}
+    usual["allow-incomplete-log"] = False
     assert json.loads(sent[admin_command.REQUEST_VARIABLE]) == {**usual, **given}
 
 

@@ -31,8 +31,9 @@ from commands.framework import admin_host
 from commands.framework.action_base import ActionError, ActionHost
 from commands.members import alarm_disarm
 from commands.recovery import restore, restore_source, restore_wait
-from etcd.offline import snapshot
+from etcd.offline import salvage, snapshot
 from etcd.server import service
+from etcd.storage.wal_tail import LogProblem, Tail
 from hook.backups.sources import Selection
 from hook.context.settings import Settings
 from hook.lifecycle import admin_command, install
@@ -269,6 +270,16 @@ def test_dry_run_warns_about_a_missing_wal(charm):
     charm.file.write_bytes(tar({"member/snap/db": SNAPSHOT[:-32]}))
     results = run(charm, {"dry-run": True})
     assert f"after revision {results['revision']} are lost" in results["warning"]
+
+
+def test_log_that_shows_lost_writes_stops_the_restore(charm, monkeypatch):
+    charm.file.write_bytes(tar({"member/snap/db": SNAPSHOT[:-32]}))
+    monkeypatch.setattr(salvage, "read_tail", lambda *_: Tail(problem=LogProblem.GAP, lost=3))
+    with pytest.raises(ActionError, match="allow-incomplete-log=true"):
+        run(charm, {})
+    assert charm.peers.proposal() is None
+    run(charm, {"allow-incomplete-log": True})
+    assert charm.peers.proposal()
 
 
 def test_source_changed_after_confirmation_is_rejected(charm):
