@@ -204,12 +204,21 @@ groups:
           summary: Database commits on {{ $labels.juju_unit }} take {{ $value | humanizeDuration }} (p99)
           description: Move etcd's data to a faster or dedicated disk by attaching the `data` storage.
       # The shorter window excludes a single step, such as an import or a restore.
+      # The charm discards history at 75% of the quota, so growth alone is no fault. It is one if
+      # keys are added, if compactions do not stop it, or if it has passed that point.
       - alert: EtcdDatabaseFillingUp
         expr: >-
           predict_linear(etcd_mvcc_db_total_size_in_bytes{%%juju_topology%%}[1h], 4 * 3600)
           > etcd_server_quota_backend_bytes{%%juju_topology%%}
           and predict_linear(etcd_mvcc_db_total_size_in_bytes{%%juju_topology%%}[15m], 4 * 3600)
           > etcd_server_quota_backend_bytes{%%juju_topology%%}
+          and (
+          etcd_debugging_mvcc_keys_total{%%juju_topology%%}
+          > 1.1 * min_over_time(etcd_debugging_mvcc_keys_total{%%juju_topology%%}[1h]) + 100
+          or changes(etcd_debugging_mvcc_compact_revision{%%juju_topology%%}[15m]) > 0
+          or etcd_mvcc_db_total_size_in_use_in_bytes{%%juju_topology%%}
+          > 0.8 * etcd_server_quota_backend_bytes{%%juju_topology%%}
+          )
         for: 20m
         labels: {severity: warning}
         annotations:
@@ -218,10 +227,13 @@ groups:
           description: >-
             The whole cluster then rejects writes. To see what fills the database, run
             `juju run {{ $labels.juju_application }}/leader usage --wait=1h`.
+      # etcd reuses free pages, so the file's size matters only when one request can pass the quota.
       - alert: EtcdDatabaseNearQuota
         expr: >-
-          etcd_mvcc_db_total_size_in_bytes{%%juju_topology%%}
+          etcd_mvcc_db_total_size_in_use_in_bytes{%%juju_topology%%}
           / etcd_server_quota_backend_bytes{%%juju_topology%%} > 0.9
+          or etcd_mvcc_db_total_size_in_bytes{%%juju_topology%%}
+          / etcd_server_quota_backend_bytes{%%juju_topology%%} > 0.98
         for: 10m
         labels: {severity: critical}
         annotations:

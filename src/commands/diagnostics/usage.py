@@ -10,6 +10,7 @@ import msgspec
 
 import errors
 from backup.catalog.listing import format_duration
+from cluster.modes import table
 from commands.diagnostics.usage_growth import Growth, Sources
 from commands.framework import registry
 from commands.framework.host import Host
@@ -18,6 +19,7 @@ from etcd.admin.formatting import format_size, format_table, wrap
 from etcd.server import config as etcd_config
 from etcd.server import host as machine_host
 from etcd.usage import forecast, scan, trend
+from keeper.maintenance import store as maintenance_store
 from values import durations
 from values.invalid import InvalidValueError
 
@@ -96,9 +98,8 @@ class _Database(msgspec.Struct, frozen=True):
         return forecast.from_sample(self.total, *sample, self.in_use, self.limits)
 
     def by_trend(self) -> float | None:
-        if self.growth is None or self.growth.rate <= 0:
-            return None
-        return max(self.limits.quota - self.in_use, 0) / self.growth.rate
+        rate = self.growth.rate if self.growth else 0.0
+        return forecast.from_trend(self.total, rate, self.in_use, self.limits)
 
     def seconds_to_quota(self) -> int | None:
         """Return the seconds until the database is expected to reach `room.limit`.
@@ -116,7 +117,12 @@ class _Database(msgspec.Struct, frozen=True):
 @registry.shared("usage", "usage PREFIX")
 def _usage(host: Host, **params: Any) -> CommandResult:
     """Show what fills the database, and when it will be full."""
-    return run(host.client, host.root.etcd_dir, Sources(host.backups), UsageRequest(**params))
+    request = UsageRequest(**params)
+    instructions = maintenance_store.INSTRUCTIONS.read()
+    cleans_up = bool(instructions and instructions.options.recover_nospace)
+    cleans_up = cleans_up and table.TASKS["maintenance"].allow(host.mode)
+    sources = Sources(host.backups)
+    return run(host.client, host.root.etcd_dir, sources, request, cleans_up=cleans_up)
 
 
 def run(
@@ -124,10 +130,13 @@ def run(
     data_dir: pathlib.Path,
     sources: Sources,
     request: UsageRequest,
+    *,
+    cleans_up: bool = False,
 ) -> CommandResult:
     """Describe the database of this unit's member.
 
-    The first endpoint of the client that `connect` opens must be that member.
+    The first endpoint of the client that `connect` opens must be that member. For `cleans_up`,
+    see `forecast.SizeLimits`.
 
     Raises:
         RequestError: a parameter is invalid.
@@ -150,7 +159,7 @@ def run(
     status = _local_status(connect)
     growth = trend.estimate(status.cluster_id, time.time()) if status else None
     room = machine_host.measure_room(data_dir)
-    limits = forecast.SizeLimits(room.limit, *etcd_config.auto_compaction())
+    limits = forecast.SizeLimits(room.limit, *etcd_config.auto_compaction(), cleans_up)
     database = _Database(found, total, limits, status, growth, room)
 
     labelled = [(each.label[:_MAX_LABEL], each) for each in groups]
@@ -270,7 +279,7 @@ def _describe_forecast(database: _Database) -> Iterator[str]:
     sample = format_duration(max(database.found.seconds, 1))
     expected = database.by_sample()
     if database.total.writes:
-        cause = ", unless history is compacted, as it is by default" if expected.by_history else ""
+        cause = ", unless history is compacted" if expected.by_history else ""
         when = _describe_time(expected.seconds, cause)
         yield f"At the write rate of the last {sample}, {limit} {when}."
     elif database.found.seconds:

@@ -22,11 +22,18 @@ class SizeLimits(msgspec.Struct, frozen=True):
         quota: `quota-backend-bytes`, or the disk's limit if that is lower.
         compaction_mode: `auto-compaction-mode`.
         retention: `auto-compaction-retention`, as etcd reads it. `0` turns compaction off.
+        cleans_up: the charm discards the history that has no room, unless `retention` keeps it.
     """
 
     quota: int
     compaction_mode: str = "periodic"
     retention: str = "0"
+    cleans_up: bool = False
+
+    @property
+    def discards_history(self) -> bool:
+        """Whether only current values can fill the database."""
+        return self.cleans_up and self.history_seconds(1.0) is None
 
     def history_seconds(self, revision_rate: float) -> float | None:
         """Return the most seconds of history that etcd keeps, or None if it never compacts.
@@ -76,6 +83,19 @@ def from_sample(
     uncompacted = max(limits.quota - in_use, 0) / write_rate
     history = limits.history_seconds(revisions / seconds)
     room = limits.quota - overhead * total.live_bytes - (write_rate - live_rate) * (history or 0)
+    if limits.discards_history:
+        return Forecast(max(room, 0) / live_rate if live_rate else None)
     if history is None or room <= live_rate * history:
         return Forecast(uncompacted, by_history=write_rate > 2 * live_rate)
     return Forecast(room / live_rate if live_rate else None)
+
+
+def from_trend(total: PrefixUsage, rate: float, in_use: int, limits: SizeLimits) -> float | None:
+    """Return the seconds until the quota is reached if `in_use` grows by `rate` bytes per second.
+
+    The trend does not tell history from current values. If history is discarded, current values
+    are assumed to make up the same share of the growth as of the database.
+    """
+    discarded = limits.discards_history and total.history_bytes
+    share = total.live_bytes / total.stored_bytes if discarded else 1.0
+    return max(limits.quota - share * in_use, 0) / (share * rate) if share * rate > 0 else None

@@ -45,7 +45,10 @@ FAULTS = {
     "EtcdSlowRequests": durations("Range", 5),
     "EtcdFailedProposals": {"etcd_server_proposals_failed_total": 10},
     "EtcdSlowPeers": round_trips(0.2),
-    "EtcdDatabaseFillingUp": {"etcd_mvcc_db_total_size_in_bytes": GIB / 10},
+    "EtcdDatabaseFillingUp": {
+        "etcd_mvcc_db_total_size_in_bytes": GIB / 10,
+        "etcd_debugging_mvcc_keys_total": 1000,
+    },
     "EtcdLeaderChanges": {
         "etcd_server_leader_changes_seen_total": 1,
         "process_start_time_seconds": 60,
@@ -74,6 +77,42 @@ def test_short_faults_never_fire(tmp_path):
 
 def test_ordinary_traffic_fires_nothing(tmp_path):
     assert firing(tmp_path, Member(HARMLESS), set(), MINUTES - 1) == ""
+
+
+def test_growth_that_compactions_do_not_stop_fires(tmp_path):
+    rates = {
+        "etcd_mvcc_db_total_size_in_bytes": GIB / 10,
+        "etcd_debugging_mvcc_compact_revision": 1,
+    }
+    assert firing(tmp_path, Member(rates), {"EtcdDatabaseFillingUp"}, MINUTES - 1) == ""
+
+
+class History:
+    """A client overwrites its keys for 100 minutes. Then `in_use` of the quota stays in use."""
+
+    def __init__(self, in_use: float):
+        self.in_use = in_use
+
+    def pages(self, minute: int) -> dict[int, str]:
+        full = minute >= 100
+        size = 0.93 if full else 0.0075 * minute
+        values = {
+            "etcd_charm_member_up": 1,
+            "etcd_server_quota_backend_bytes": GIB,
+            "etcd_mvcc_db_total_size_in_bytes": size * GIB,
+            "etcd_mvcc_db_total_size_in_use_in_bytes": (self.in_use if full else size) * GIB,
+            "etcd_debugging_mvcc_keys_total": 20,
+            "etcd_debugging_mvcc_compact_revision": minute // 20 if full else 0,
+        }
+        return {0: "\n".join(f"{name} {value}" for name, value in values.items())}
+
+
+def test_history_that_the_charm_discards_fires_nothing(tmp_path):
+    assert firing(tmp_path, History(0.7), set(), *range(0, 150, 2)) == ""
+
+
+def test_data_near_the_quota_fires(tmp_path):
+    assert firing(tmp_path, History(0.92), {"EtcdDatabaseNearQuota"}, 130) == ""
 
 
 def test_elections_without_restarts_fire(tmp_path):

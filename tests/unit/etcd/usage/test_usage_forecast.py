@@ -52,6 +52,16 @@ def test_forecast_accounts_for_compaction(written, grown, options, expected):
     assert predict(written, grown, SizeLimits(101_000, *options)) == expected
 
 
+def test_history_that_the_charm_discards_fills_nothing():
+    limits = SizeLimits(101_000, cleans_up=True)
+    assert predict(10, 0, limits) == Forecast(None)
+    assert predict(10, 1, limits) == Forecast(100_000)
+    assert predict(10, 0, SizeLimits(101_000, "periodic", "24h", True)).seconds == 10_000
+    mostly_history = PrefixUsage(b"", live_bytes=1000, history_bytes=9000)
+    assert forecast.from_trend(mostly_history, 10.0, 10_000, limits) == 100_000
+    assert forecast.from_trend(mostly_history, 10.0, 10_000, SizeLimits(101_000)) == 9100
+
+
 def test_forecast_is_zero_above_the_quota():
     assert predict(10, 10, SizeLimits(500)).seconds == 0
 
