@@ -46,7 +46,7 @@ ODDLY_NAMED = (
     Member(22, "", ("https://c:2380",), learner=True),
 )
 """Members whose names are not valid keys of an action's results, and a member without a name."""
-ARCHIVED = "the archive has every change"
+ARCHIVED = "the archive's newest changes cannot be restored until the next backup"
 
 
 def taking_over(phase: TakeoverPhase, answers: bool = True) -> Situation:
