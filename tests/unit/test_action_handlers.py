@@ -310,6 +310,24 @@ def test_recover_stops_before_an_avoidable_loss(
     assert started == ["etcd/0"]
 
 
+@pytest.mark.parametrize("full", ["etcd/0", "etcd/1"])
+def test_recover_asks_for_space_on_a_full_disk(context, monkeypatch, tmp_path, full):
+    monkeypatch.setattr(service, "DATA_ROOT", tmp_path)
+    facts = DiskFacts(2, 90, 40)
+    own = Disk("one", facts=facts, full="no space" if full == "etcd/0" else "")
+    monkeypatch.setattr(DataRoot, "inspect_disk", lambda *_, **__: own)
+    other = Unit("etcd/1", token="one", facts=facts, disk_full=full == "etcd/1")
+    record = Generation(1, "one", generation.Source.SURVIVOR, (), confirmed=True)
+    relation = testing.PeerRelation(
+        "cluster",
+        peers_data={1: {"unit": schema.encode_unit(other)}},
+        local_app_data={"generation": schema.encode_generation(record)},
+    )
+    before = testing.State(relations={relation}, leader=True)
+    with pytest.raises(testing.ActionFailed, match=f"full on {full}\\."):
+        context.run(context.on.action("recover", params={"confirm": True}), before)
+
+
 def test_recover_preview_names_units_that_have_not_reported():
     disks = {"etcd/0": DiskFacts(2, 90, 40), "etcd/1": DiskFacts(2, 95, 45)}
     message = recover_preview.describe_loss("etcd/0", disks, [])

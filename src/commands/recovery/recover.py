@@ -31,12 +31,14 @@ class _Survivors(msgspec.Struct, frozen=True):
         unreported: the units that have such data, but cannot be chosen or have not described it.
         broken: the units on whose data etcd cannot start.
         down: the units in `disks` whose machine does not respond.
+        full: the running units whose data disk is full.
     """
 
     disks: Mapping[str, DiskFacts]
     unreported: list[str]
     broken: set[str]
     down: set[str]
+    full: set[str]
 
 
 @registry.action("recover")
@@ -53,6 +55,7 @@ def _recover(host: ActionHost, unit: str, confirm: bool) -> dict[str, Any]:
     if unit.strip():
         chosen = _parse_choice(survivors, unit)
     else:
+        _check_no_disk_is_full(survivors)
         chosen = _choose_newest(survivors)
         if confirm:
             _check_none_is_newer(node, survivors, chosen)
@@ -89,7 +92,10 @@ def _find_survivors(node: Node) -> _Survivors:
     # A unit's report stays in its databag after its machine has died.
     others = [u for u in units if u.name in disks and u.name != node.unit]
     down = {u.name for u in others if u.peer_url and not firewall.is_machine_up(u.peer_url)}
-    return _Survivors(disks, unreported, broken, down)
+    full = {u.name for u in others if u.disk_full} - down
+    if node.unit in disks and own.full:
+        full.add(node.unit)
+    return _Survivors(disks, unreported, broken, down, full)
 
 
 def _parse_choice(survivors: _Survivors, typed: str) -> str:
@@ -110,6 +116,16 @@ def _choose_newest(survivors: _Survivors) -> str:
         return unit not in survivors.down, unit not in survivors.broken, survivors.disks[unit]
 
     return max(survivors.disks, key=rank)
+
+
+def _check_no_disk_is_full(survivors: _Survivors) -> None:
+    """Raise `ActionError` if free space may bring back quorum, which would lose no write."""
+    if survivors.full:
+        raise ActionError(
+            f"The disk is full on {', '.join(sorted(survivors.full))}. Nothing was changed. Free "
+            "up space there first, and etcd starts again with its data. If that is impossible, "
+            "name another unit's data with unit="
+        )
 
 
 def _check_none_is_newer(node: Node, survivors: _Survivors, chosen: str) -> None:
