@@ -11,6 +11,7 @@ AS_TESTER = $(if $(shell scripts/check-machines),$(AS_OWNER),$(AS_ROOT))
 PYTEST :=
 CHECK :=
 BACKUP_CHECK :=
+MUTANTS :=
 BENCH :=
 # Only the benchmark `upgrade` needs other etcd releases, which take long to build.
 BENCH_NEEDS_RELEASES = $(filter upgrade,$(or $(filter-out --%,$(BENCH)),upgrade))
@@ -20,7 +21,7 @@ ALLOW_OUTDATED :=
 VERSION :=
 
 .DEFAULT_GOAL := help
-.PHONY: help demo demo-down quick test test-all lint static format unit coverage histories functional clouds releases core core-package core-26-04 dist-check integration juju-four faults proof bench docs pack dist lock etcd-version clean setup setup-tests check-machines machines
+.PHONY: help demo demo-down quick test test-all lint static format unit coverage histories mutants functional clouds releases core core-package core-26-04 dist-check integration juju-four faults proof bench docs pack dist lock etcd-version clean setup setup-tests check-machines machines
 
 ##@ Get started
 
@@ -68,6 +69,9 @@ coverage: setup ## Run the unit tests and print the branch coverage of src/
 histories: setup ## Run 100,000 random histories each of membership and of backups
 	$(if $(BACKUP_CHECK),,@PYTHONPATH=src:tests $(PYTHON) -m simulation.membership.check $(CHECK))
 	$(if $(CHECK),,@PYTHONPATH=src:tests $(PYTHON) -m simulation.backups $(BACKUP_CHECK))
+
+mutants: setup ## Count the changes to the backup policies that the short run of histories notices
+	@PYTHONPATH=src:tests $(PYTHON) -m simulation.backups.mutate $(MUTANTS)
 
 functional: setup-tests ## Run all tests against real etcd and rclone, without Juju
 	@$(AS_TESTER) $(PYTHON) scripts/suite.py run functional $(PYTEST)

@@ -17,6 +17,11 @@ if TYPE_CHECKING:
 
     from simulation.backups.world import Snapshot
 
+Case = tuple[int, tuple[str, ...]]
+"""A seed, and the events to play instead of the seed's own, if any."""
+SHORT_RUN: tuple[Case, ...] = tuple((seed, ()) for seed in range(200))
+"""The histories that `make test` plays."""
+
 
 def draw_script(seed: int) -> list[str]:
     """Return the events of a seed, which do not depend on what the charm does.
@@ -143,10 +148,14 @@ class History(Events):
         return ""
 
 
-def play(root: pathlib.Path, seed: int, script: Sequence[str] = ()) -> str:
+def play(
+    root: pathlib.Path, seed: int, script: Sequence[str] = (), trace: list[str] | None = None
+) -> str:
     """Play one history within `seams.installed`, and return its violation, or ""."""
     try:
-        History(root, seed, script).run()
+        played = History(root, seed, script)
+        played.world.trace = trace
+        played.run()
     except Violation as violation:
         return str(violation)
     except Exception as error:
