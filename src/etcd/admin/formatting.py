@@ -6,6 +6,7 @@ import contextlib
 import json
 import re
 import textwrap
+import unicodedata
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -24,6 +25,9 @@ if TYPE_CHECKING:
 
 WIDTH = 118
 """The characters in a line of output. Juju indents a result by two more."""
+_LONG_CELL = 40  # characters; only free text, such as a key, is longer
+_ASTRAL = re.compile("[\U00010000-\U0010ffff]")
+"""The characters that make Juju print a whole result as one quoted string, such as emoji."""
 
 _KEY = re.compile(r"[a-z]([a-z0-9-]*[a-z0-9])?")
 """What Juju accepts as one part of an action's result key."""
@@ -173,21 +177,33 @@ def defrag_records(done: Sequence[DefragResult]) -> list[dict[str, Any]]:
 def format_table(columns: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
     """Return a table in etcdctl's style.
 
-    Cells may hold untrusted text. Control characters are replaced, so each row is one line. A
-    last cell that does not fit in `WIDTH`, such as a long key, widens only its own row.
+    Cells may hold untrusted text. Control characters are replaced, so each row is one line. Long
+    text in the last column that does not fit in `WIDTH`, such as a key, widens only its own row.
+    It is not broken, so that it can be copied and searched for.
     """
-    rows = [[untrusted.printable(cell, len(cell)) for cell in row] for row in rows]
-    widths = [max(map(len, cells)) for cells in zip(columns, *rows, strict=True)]
+    rows = [[_escape(cell) for cell in row] for row in rows]
+    widths = [max(map(_measure, cells)) for cells in zip(columns, *rows, strict=True)]
     room = WIDTH - sum(widths[:-1]) - 3 * len(widths) - 1
-    if room >= len(columns[-1]):
-        widths[-1] = min(widths[-1], room)
+    widths[-1] = min(widths[-1], max(room, _LONG_CELL))
     rule = "+" + "+".join("-" * (width + 2) for width in widths) + "+"
 
     def line(cells: Sequence[str]) -> str:
-        padded = (f" {cell:<{width}} " for cell, width in zip(cells, widths, strict=True))
-        return "|" + "|".join(padded) + "|"
+        pairs = zip(cells, widths, strict=True)
+        padded = (cell + " " * (width - _measure(cell)) for cell, width in pairs)
+        return f"| {' | '.join(padded)} |"
 
     return "\n".join([rule, line(columns), rule, *(line(row) for row in rows), rule])
+
+
+def _escape(cell: str) -> str:
+    text = untrusted.printable(cell, len(cell))
+    return _ASTRAL.sub(lambda found: f"\\U{ord(found[0]):08x}", text)
+
+
+def _measure(text: str) -> int:
+    """Return the terminal columns that text takes: two for a wide character, none for a mark."""
+    spacing = (each for each in text if unicodedata.category(each) not in ("Mn", "Me"))
+    return sum(2 if unicodedata.east_asian_width(each) in ("W", "F") else 1 for each in spacing)
 
 
 def wrap(text: str) -> str:

@@ -77,3 +77,10 @@ def test_table_fits_a_terminal():
     stored = Listing((backup,), pins=pins, copied=frozenset({backup.id}))
     text = backup_table.format_backups(stored, disks(("etcd/10", backup)))
     assert max(map(len, text.splitlines())) <= formatting.WIDTH + 2
+
+
+@pytest.mark.parametrize("digits", range(9, 14))
+def test_long_revisions_keep_the_border(digits):
+    backup = manifest(NOW, 10 ** (digits - 1))
+    text = backup_table.format_backups(remote(backup), disks(("etcd/10", backup)))
+    assert len({len(line) for line in text.splitlines() if line[0] in "+|"}) == 1

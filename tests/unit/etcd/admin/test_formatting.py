@@ -74,3 +74,18 @@ def test_sizes_use_decimal_units():
     assert [formatting.format_size(n) for n in (0, 999, 20480, 1_500_000, 2_300_000_000)] == [
         "0 B", "999 B", "20 kB", "1.5 MB", "2.3 GB",
     ]  # fmt: skip
+
+
+def test_wide_characters_keep_the_border():
+    table = formatting.format_table(("KEY",), [("設定",), ("cafe\u0301",), ("abcd",)])
+    assert table.splitlines()[2:] == [
+        "+------+",
+        "| 設定 |",
+        "| cafe\u0301 |",
+        "| abcd |",
+        "+------+",
+    ]
+
+
+def test_table_has_no_character_that_juju_would_quote():
+    assert "| a\\U0001f511 |" in formatting.format_table(("KEY",), [("a\U0001f511",)])
