@@ -1,8 +1,8 @@
 """Finds etcd's crashes in the journal, and keeps them for a day.
 
-A crash is a failure of an etcd that was ready and that nobody had asked to stop. An etcd that
-cannot start has a status of its own, and a joining member may need several attempts. So a failed
-start counts only if etcd ran out of memory.
+A crash is a failure of an etcd that was ready, was still a member, and that nobody had asked to
+stop. An etcd that cannot start has a status of its own, and a joining member may need several
+attempts. So a failed start counts only if etcd ran out of memory.
 """
 
 from __future__ import annotations
@@ -27,10 +27,18 @@ if TYPE_CHECKING:
 
 PERIOD = 86400.0
 """Seconds for which a crash is reported."""
+KILL_NOTICE = "Killing etcd to abandon its defragmentation"
+"""The start of the warning that the keeper logs first, so that its kill counts as no crash."""
 _MAX_KEPT = 1000
 _MAX_RUN_UP = 300.0  # seconds from etcd's fatal message to its exit, at most
 _EXIT = re.compile(rf"{service.UNIT}: Main process exited, code=(\w+), status=(\d+)(?:/(\w+))?")
-_FATAL_LINES = r'^(panic: |fatal error: |\[signal )|"level":"(fatal|panic)"|permanently removed'
+_EXPECTED_END = (
+    rf"^WARNING {KILL_NOTICE}"
+    r'|"local-member-id":"(\w+)","removed-remote-peer-id":"\1"'
+    r'|"msg":"server error","error":"the member has been permanently removed'
+)
+"""Matches the lines after which any exit is expected. A removed member may panic as it stops."""
+_FATAL_LINES = rf'{_EXPECTED_END}|^(panic: |fatal error: |\[signal )|"level":"(fatal|panic)"'
 _KILLED = "it was killed, perhaps for lack of memory"
 
 
@@ -115,12 +123,13 @@ def find(since: float) -> list[Crash]:
     fatal: list[JournalLine] = []
     with contextlib.suppress(errors.ToolError):  # Searching a large log may time out.
         start = failures[0] - _MAX_RUN_UP
-        fatal = _read_journal(start, f"--unit={service.UNIT}", f"--grep={_FATAL_LINES}")
+        units = f"--unit={service.UNIT}", "--unit=etcd-keeper.service"
+        fatal = _read_journal(start, *units, f"--grep={_FATAL_LINES}")
     return [each for each in parse(events, fatal) if each.at > since]
 
 
 def parse(events: Sequence[JournalLine], fatal: Sequence[JournalLine]) -> Iterator[Crash]:
-    """Yield the crashes in systemd's messages on the service, given etcd's fatal messages."""
+    """Yield the crashes in systemd's messages on the service, given the `_FATAL_LINES`."""
     starts = [each.at for each in events if each.text.startswith("Starting ")]
     for begin, end in zip([0.0, *starts], [*starts, float("inf")], strict=True):
         run = [each for each in events if begin <= each.at < end]
@@ -129,10 +138,12 @@ def parse(events: Sequence[JournalLine], fatal: Sequence[JournalLine]) -> Iterat
         if failed is None or any(text.startswith("Stopping ") for text in before):
             continue
         lines = [each.text for each in fatal if begin <= each.at < end]
+        if any(re.search(_EXPECTED_END, text) for text in lines):
+            continue
         failure = exit_reason.parse_failure([*lines, *before])
         kind = failure.kind if failure else None
         was_ready = not begin or any(text.startswith("Started ") for text in before)
-        if kind is FailureKind.MEMORY or (was_ready and kind is not FailureKind.REMOVED):
+        if kind is FailureKind.MEMORY or was_ready:
             cause = failure.message if failure else _describe_exit(before)
             yield Crash(failed.at, cause, kind is FailureKind.MEMORY or cause == _KILLED)
 

@@ -23,7 +23,7 @@ from cluster.maintenance.model import Defragment, MaintenanceState, Situation
 from etcd.admin import compact_defrag, lease_locks, peer_port
 from etcd.admin.defrag_request import DefragStage
 from etcd.client.api import Client
-from etcd.faults import fault_reports
+from etcd.faults import crashes, fault_reports
 from etcd.server import config as etcd_config
 from etcd.server import hiding
 from machine.waiting import wait_until
@@ -186,7 +186,7 @@ class _Copy:
             self._served_at = time.monotonic()
         overdue = time.monotonic() - self._served_at > _OUTAGE_LIMIT
         if overdue and self._pid and self._pid == fault_reports.ready_pid():
-            log.warning("Killing etcd to abandon its defragmentation: the cluster is not serving")
+            log.warning("%s: the cluster is not serving", crashes.KILL_NOTICE)
             self._killed = True
             with contextlib.suppress(ProcessLookupError):
                 os.kill(self._pid, signal.SIGKILL)  # systemd starts etcd again, on the old file.

@@ -29,6 +29,13 @@ REMOVED = (
 )
 
 
+def removal_of(member: str) -> str:
+    return (
+        '{"level":"info","msg":"removed member","cluster-id":"f1",'
+        f'"local-member-id":"a1","removed-remote-peer-id":"{member}"}}'
+    )
+
+
 def parse(*lines: str) -> list[Crash]:
     entries = [JournalLine(at, text) for at, text in enumerate(lines, 1)]
     events = [each for each in entries if "etcd.service" in each.text]
@@ -44,6 +51,8 @@ def parse(*lines: str) -> list[Crash]:
         (OOM_KILLED, "the machine ran out of memory", True),
         (KILLED, "it was killed, perhaps for lack of memory", True),
         (["panic: oops", *EXITED], "panic: oops", False),
+        ([removal_of("a12"), *EXITED], "it exited with code 2", False),
+        ([crashes.KILL_NOTICE, *EXITED], "it exited with code 2", False),
         ([*EXITED, STARTING, NO_MEMORY], "it exited with code 2", False),
     ],
 )
@@ -59,6 +68,9 @@ def test_crash_has_its_cause(lines, cause, memory):
         [STARTING, *EXITED, STARTING, STARTED],  # a second attempt to join
         [STARTING, *KILLED],  # stopped while it waited for a quorum
         [STARTING, STARTED, REMOVED, *EXITED],
+        [STARTING, STARTED, removal_of("a1"), "panic: oops", *EXITED],
+        [STARTING, STARTED, REMOVED, "panic: wal: closed", *EXITED],
+        [STARTING, STARTED, f"WARNING {crashes.KILL_NOTICE}: why", *KILLED],
     ],
 )
 def test_ordinary_exit_is_no_crash(lines):
