@@ -51,6 +51,12 @@ def _forget_backup_folders(tmp_path_factory: pytest.TempPathFactory) -> None:
     keeper_files.FOLDERS = tmp_path_factory.getbasetemp() / secrets.token_hex(8) / "folders"
 
 
+@pytest.fixture(autouse=True)
+def _own_tools(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Never install a package because the host lacks a tool. The tests bring their own."""
+    monkeypatch.setattr("etcd.release.install.lacks_tools", lambda: False)
+
+
 @pytest.fixture(scope="session", autouse=True)
 def _own_member_lock(tmp_path_factory: pytest.TempPathFactory) -> None:
     """Move the member lock out of /run, which needs root and is shared with parallel tests.

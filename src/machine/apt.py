@@ -38,7 +38,7 @@ def install(*names: str, fetched: str = "true", waits: int = LOCK_TIMEOUT) -> bo
     Raises:
         errors.InstallError: apt cannot install them.
     """
-    missing = [name for name in names if not _installed(name)]
+    missing = [name for name in names if not is_installed(name)]
     if not missing:
         return False
     wait_until(lambda: not any(map(_is_locked, _LOCKS)), waits, interval=1)
@@ -54,10 +54,10 @@ def install(*names: str, fetched: str = "true", waits: int = LOCK_TIMEOUT) -> bo
         update()
     # With `fatal=True`, charmhelpers would try eleven times, whatever the error.
     apt.apt_install(missing, options, quiet=True)
-    if not all(map(_installed, missing)) and not update.cache_info().currsize:
+    if not all(map(is_installed, missing)) and not update.cache_info().currsize:
         update()  # The lists may be out of date.
         apt.apt_install(missing, options, quiet=True)
-    if left := " ".join(name for name in missing if not _installed(name)):
+    if left := " ".join(name for name in missing if not is_installed(name)):
         raise errors.InstallError(
             f"apt cannot install {left}. The charm will retry. To see why, run "
             f"`sudo apt-get install {left}` on this machine"
@@ -111,7 +111,8 @@ def _finish_interrupted_run() -> None:
             processes.run(["sh", "-c", configure], _CONFIGURE_TIMEOUT, environment=quiet)
 
 
-def _installed(package: str) -> bool:
+def is_installed(package: str) -> bool:
+    """Return whether a package is fully installed."""
     result = processes.run_tool(["dpkg-query", "--show", "--showformat=${Status}", package])
     return result.returncode == 0 and result.stdout.endswith("ok installed")
 

@@ -151,6 +151,11 @@ def install_problem() -> str:
     return ""
 
 
+def lacks_tools() -> bool:
+    """Return whether the package of a backup tool is missing. This is cheap unless one is."""
+    return any(not processes.which(name) and not apt.is_installed(name) for name in _TOOLS)
+
+
 def _install_tools(waits: int) -> None:
     """Install the tools. nftables is optional: a defragmentation says if it is missing."""
     try:

@@ -147,8 +147,9 @@ def _is_check_due(event: ops.EventBase) -> bool:
 
 
 def _retry_is_due() -> bool:
-    """Return whether it is time to retry a failed installation."""
-    return bool(install_error()) and not install.failed_recently()
+    """Return whether it is time to retry a failed installation, or to replace a removed tool."""
+    incomplete = install_error() or (install.lacks_tools() and not install.is_installing())
+    return bool(incomplete) and not install.failed_recently()
 
 
 def install_error() -> str:

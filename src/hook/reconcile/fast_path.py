@@ -20,7 +20,7 @@ from cluster.maintenance import messages as maintenance_messages
 from etcd.admin import drain
 from etcd.client.api import Client
 from etcd.datadir.root import DataRoot
-from etcd.release import staging
+from etcd.release import install, staging
 from hook.reconcile import observe
 from keeper import mode_file, reporting
 from keeper.backups import root_access
@@ -134,7 +134,8 @@ def status_if_unchanged() -> str:
         place = idle.place
         now = time.time()
         trouble = reporting.backup_problem(now) or reporting.task_problem()
-        if not idle.at <= now < idle.until or trouble or staging.package_changed():
+        packages_changed = staging.package_changed() or install.lacks_tools()
+        if not idle.at <= now < idle.until or trouble or packages_changed:
             return ""
         if any(liveness.is_gone(each, idle.unit) for each in idle.relations):
             return ""

@@ -45,7 +45,7 @@ def archive(monkeypatch: pytest.MonkeyPatch) -> Archive:
     """Return an archive that is down, although the machine has its package lists."""
     fake = Archive()
     monkeypatch.setattr(apt, "_fetch", lambda: fake)
-    monkeypatch.setattr(apt, "_installed", lambda name: name in fake.installed)
+    monkeypatch.setattr(apt, "is_installed", lambda name: name in fake.installed)
     monkeypatch.setattr(apt, "is_available", lambda _: True)
     monkeypatch.setattr(apt, "_LOCKS", ())
     monkeypatch.setattr(apt, "_finish_interrupted_run", lambda: None)

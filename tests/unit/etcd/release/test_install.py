@@ -713,7 +713,7 @@ def test_wait_for_packages_ends_at_download(tmp_path, monkeypatch, fails):
     archive = _Archive(fails=fails)
     put_in = apt.install
     _packages(tmp_path, monkeypatch)
-    monkeypatch.setattr(apt, "_installed", archive.installed.__contains__)
+    monkeypatch.setattr(apt, "is_installed", archive.installed.__contains__)
     monkeypatch.setattr(apt, "install", put_in)
     monkeypatch.setattr(apt, "_fetch", lambda: archive)
     monkeypatch.setattr(processes, "check_output", lambda command: "")
@@ -746,7 +746,7 @@ def test_interrupted_dpkg_is_finished_first(tmp_path, monkeypatch):
 
     archive = Interrupted(fails=False)
     monkeypatch.setattr(apt, "_fetch", lambda: archive)
-    monkeypatch.setattr(apt, "_installed", archive.installed.__contains__)
+    monkeypatch.setattr(apt, "is_installed", archive.installed.__contains__)
     assert apt.install("etcd-server")
     assert apt.install("etcd-client")
     assert (tmp_path / "said").read_text() == "--force-confold --configure -a\n"
@@ -771,7 +771,7 @@ def _packages(tmp_path, monkeypatch) -> _Refusing:
     monkeypatch.setattr(apt, "install", lambda *names, **_: True)
     monkeypatch.setattr(users, "ensure_user", lambda *names: True)
     monkeypatch.setattr(install, "install_etcd", refuse := _Refusing())
-    monkeypatch.setattr(apt, "_installed", lambda name: False)
+    monkeypatch.setattr(apt, "is_installed", lambda name: False)
     monkeypatch.setattr(apt, "is_available", lambda name: True)
     monkeypatch.setattr(service, "INSTALLED", tmp_path / "installed")
     monkeypatch.setattr(service, "binary", lambda name, must_exist=True: tmp_path / "no-etcd")
@@ -803,3 +803,15 @@ class _Refusing:
     def __call__(self, *_):
         if self.sentence:
             raise errors.InstallError(self.sentence)
+
+
+@pytest.mark.parametrize(
+    ("on_path", "packaged", "lacking"),
+    [(True, False, False), (False, True, False), (False, False, True)],
+)
+def test_tool_is_lacking_if_apt_can_bring_it_back(
+    monkeypatch, on_path, packaged, lacking, lacks_tools=install.lacks_tools
+):
+    monkeypatch.setattr(install.processes, "which", lambda name: on_path or name != "rclone")
+    monkeypatch.setattr(apt, "is_installed", lambda _: packaged)
+    assert lacks_tools() is lacking

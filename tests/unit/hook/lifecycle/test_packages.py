@@ -358,3 +358,10 @@ def test_keeper_restarts_after_library_update(
     monkeypatch.setattr(apt, "dpkg_in_progress", lambda: dpkg_runs)
     context.run(context.on.update_status(), testing.State())
     assert restarted == [systemd_unit.UNIT] * restarts
+
+
+@pytest.mark.parametrize("removed", [False, True])
+def test_removed_tool_is_installed_again(context, machine, before, monkeypatch, removed):
+    monkeypatch.setattr(install, "lacks_tools", lambda: removed)
+    context.run(context.on.update_status(), before)
+    assert machine.installed == removed

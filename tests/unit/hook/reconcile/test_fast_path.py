@@ -241,3 +241,8 @@ def test_deleted_relation_needs_full_reconcile(unit, monkeypatch, deleted, statu
     monkeypatch.setattr(fast_path.liveness, "is_gone", lambda *asked: asked == (deleted, "etcd/0"))
     fast_path.record_idle_state(unit.node, MESSAGE, (5, 6))
     assert fast_path.status_if_unchanged() == status
+
+
+def test_removed_tool_needs_reconcile(unit, monkeypatch):
+    monkeypatch.setattr(install, "lacks_tools", lambda: True)
+    assert fast_path.status_if_unchanged() == ""
