@@ -42,10 +42,17 @@ class Election:
         self._ttl = ttl
         self._lease = 0
         self._candidates: frozenset[str] = frozenset({name})
+        self._former: set[str] = set()
+        self._first_revision = 0
         self.usurper = ""
 
-    def set_candidates(self, candidates: Collection[str]) -> None:
-        """Set the names that may hold the key. This candidate is always included."""
+    def set_candidates(self, candidates: Collection[str], first_revision: int = 0) -> None:
+        """Set the names that may hold the key. This candidate is always included.
+
+        `first_revision` is the revision at which a restore or a recovery started the cluster.
+        """
+        self._first_revision = first_revision
+        self._former |= self._candidates
         self._candidates = frozenset({*candidates, self._name})
 
     def campaign(self) -> bool:
@@ -80,10 +87,12 @@ class Election:
     def _record_forgery(self, found: responses.KeyValue | None) -> None:
         """Record and log that another etcd client has written the election key.
 
-        A key that has a lease and this candidate's name is not recorded, because this candidate
-        may have written it under an earlier lease.
+        A key is not recorded if it came with restored data. Nor is one that a former candidate may
+        have written, or this candidate under an earlier lease.
         """
-        if found is None or (found.lease and _name(found) == self._name):
+        if found is None or found.mod_revision <= self._first_revision:
+            return
+        if found.lease and _name(found) in (self._name, *self._former):
             return
         self.usurper = repr(_name(found)[:40])
         log.warning(

@@ -80,6 +80,7 @@ class BackupElection:
         self._election: election.Election | None = None
         self._member = ""
         self._takeover_of = ""  # the application's name, while it takes a cluster over
+        self._first_revision = 0
         self._connected_at = 0.0
         self._vacant_since = 0.0
         self.rank = 0
@@ -109,6 +110,7 @@ class BackupElection:
     def connect(self, config: keeper_files.Config, now: float) -> Client:
         """Return a client for the whole cluster. Reconnect hourly to load renewed certificates."""
         self._takeover_of = config.application if config.takeover else ""
+        self._first_revision = config.highest_revision
         if self._client is None or now - self._connected_at > _RECONNECT:
             self.disconnect()
             cluster = self._cluster_of(config)
@@ -138,7 +140,7 @@ class BackupElection:
             ours = [m for m in voters if not queries.is_old_member(m, self._takeover_of, ())]
             return self._take_rank(ours, here), False
         assert self._election, "call `connect` first"  # noqa: S101
-        self._election.set_candidates([m.name for m in voters])
+        self._election.set_candidates([m.name for m in voters], self._first_revision)
         is_leader = here.leader == here.member_id and len(voters) > 1
         try:
             held = self._campaign(self._election, is_leader, here.learner, now)

@@ -93,6 +93,19 @@ def test_another_candidate_is_elected_when_lease_expires(cluster):
     assert first.usurper == second.usurper == ""
 
 
+def test_election_blames_no_client_for_a_keepers_old_key(cluster):
+    cluster.bootstrap(1)
+    client = cluster.client()
+    candidate = election.Election(client, "holder", "etcd-0")
+    restored = client.put("holder", "old-1")
+    candidate.set_candidates(["etcd-1"], first_revision=restored)
+    assert candidate.campaign() and not candidate.usurper
+    candidate.resign()
+    client.put("holder", "etcd-1", client.grant(600))
+    candidate.set_candidates([])  # The holder's unit was removed.
+    assert candidate.campaign() and not candidate.usurper
+
+
 def test_election_replaces_a_forged_key(cluster):
     """Any client with write access can write the election key, and renew a lease for it."""
     cluster.bootstrap(1)
