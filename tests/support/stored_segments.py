@@ -19,15 +19,20 @@ class Line:
         self.folder = folder
         self.last, self.until, self.previous = after, float(int(time.time()) - 1000), ""
 
-    def add(self, last: int, seconds: float = 10.0) -> Segment:
-        """Store the revisions up to `last`, which were written during `seconds`."""
-        header = segment.Header(self.cluster_id, 1, "3.6.0", 1, "t", self.previous)
+    def add(self, last: int, seconds: float = 10.0, arrived: int = 1, polls=()) -> Segment:
+        """Store the revisions up to `last`, which were written during `seconds`.
+
+        They `arrived` at that Unix time in nanoseconds. `polls` are readings of the revision.
+        """
+        header = segment.Header(
+            self.cluster_id, 1, "3.6.0", 1, "t", self.previous, revision_readings=polls
+        )
         with tempfile.TemporaryDirectory() as folder:
             path = pathlib.Path(folder, "next")
             writer = segment.SegmentWriter(path, self.cluster_id, self.last)
             for revision in range(self.last + 1, last + 1):
                 put = watch_messages.put(revision, b"%d" % revision, self.value)
-                writer.add(1, watch_messages.response(put, cluster_id=self.cluster_id))
+                writer.add(arrived, watch_messages.response(put, cluster_id=self.cluster_id))
             self.previous = writer.finish(header)[1]
             times = self.until, self.until + seconds
             made = Segment(self.cluster_id, self.last + 1, last, *times, self.previous[:32])

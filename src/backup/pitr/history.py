@@ -51,7 +51,7 @@ class ArchivedChange(msgspec.Struct, frozen=True):
 
     Attributes:
         revision: the revision of the write.
-        at: the Unix time at which it reached the archiver.
+        at: the Unix time at which the archiver first knew of it.
         deleted: True for a delete, False for a put.
         key: the key.
     """
@@ -232,13 +232,23 @@ class HistoryReader:
         for _, own in itertools.groupby(chosen, key=lambda segment: segment.cluster_id):
             last = 0
             while batch := list(itertools.islice(own, _AT_ONCE)):
-                for path in self._source.download(batch, self._folder):
-                    for record in segment.read(path):
-                        at = record.at / 1e9
-                        for change in record.changes:
-                            if change.revision > last:
-                                yield ArchivedChange(
-                                    change.revision, at, change.deleted, change.key
-                                )
-                        last = max([last, *(change.revision for change in record.changes[-1:])])
+                paths = self._source.download(batch, self._folder)
+                for each, path in zip(batch, paths, strict=True):
+                    yield from (c for c in _date_changes(each, path) if c.revision > last)
+                    last = max(last, each.last)
                     path.unlink()
+
+
+def _date_changes(stored: archive.Segment, path: pathlib.Path) -> Iterator[ArchivedChange]:
+    """Yield a segment's changes, each at the first time for which `point_at` includes it.
+
+    If the watch lags, a poll shows a revision before its changes arrive.
+    """
+    polls = collections.deque(segment.read_header_at(path).revision_readings)
+    for record in segment.read(path):
+        for change in record.changes:
+            while polls and polls[0].revision < change.revision:
+                polls.popleft()
+            polled = max(polls[0].ended / 1e9, stored.began) if polls else math.inf
+            at = min(record.at / 1e9, polled)
+            yield ArchivedChange(change.revision, at, change.deleted, change.key)

@@ -24,6 +24,7 @@ from backup.catalog import manifest
 from backup.catalog.listing import Listing
 from backup.catalog.manifest import Manifest
 from backup.pitr import archive, auth_history, segment_list
+from values import plurals
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable
@@ -57,8 +58,8 @@ class RebuildPlan(msgspec.Struct, frozen=True):
     def description(self) -> str:
         """The plan, described for the operator."""
         if self.segments:
-            noun = "archive segment" if len(self.segments) == 1 else "archive segments"
-            return f"{self.base.id}, plus the changes in {len(self.segments)} {noun}"
+            segments = plurals.count(len(self.segments), "archive segment")
+            return f"{self.base.id}, plus the changes in {segments}"
         if self.base.revision > self.revision:
             return f"{self.base.id}, rolled back from revision {self.base.revision}"
         return self.base.id
@@ -335,7 +336,7 @@ class RecoveryPoints(msgspec.Struct, frozen=True, dict=True):
         first = self.windows[0]
         last = self.windows[-1]
         count = len(self.gaps)
-        gaps = {0: "no gap", 1: "1 gap"}.get(count, f"{count} gaps")
+        gaps = plurals.count(count, "gap") if count else "no gap"
         # Round up to a time that is restorable, but not past the end of the range.
         began = manifest.format_time(min(math.ceil(first.began), last.ended))
         return (
@@ -356,7 +357,7 @@ class RecoveryPoints(msgspec.Struct, frozen=True, dict=True):
         return (
             *gaps,
             f"gap: revisions {last.last + 1} to {resumed.first - 1}, "
-            f"{manifest.format_time(last.ended)} to {manifest.format_time(resumed.began)}. "
+            f"{_describe_period(last.ended, resumed.began)}. "
             "Revisions after this gap can be restored once the next backup has been taken",
         )
 
@@ -446,8 +447,18 @@ def split_at_gaps(segments: Iterable[archive.Segment]) -> list[list[archive.Segm
 
 
 def _describe_gap(before: RecoveryWindow, after: RecoveryWindow) -> str:
-    since = manifest.format_time(before.ended)
-    until = manifest.format_time(math.ceil(after.began))
+    period = _describe_period(before.ended, math.ceil(after.began))
     if before.cluster_id != after.cluster_id:
-        return f"gap: {since} to {until}: cluster {before.cluster_id:x} was replaced"
-    return f"gap: revisions {before.last + 1} to {after.first - 1}, {since} to {until}"
+        return f"gap: {period}: cluster {before.cluster_id:x} was replaced"
+    first = min(before.last, after.last) + 1  # A wrong clock can put the later revisions first.
+    return f"gap: revisions {first} to {max(before.first, after.first) - 1}, {period}"
+
+
+def _describe_period(since: float, until: float) -> str:
+    """Return the time of a gap.
+
+    Its ends can overlap, because a segment is dated when its changes arrive, which may be late.
+    """
+    if int(until) <= int(since):
+        return f"around {manifest.format_time(until)}"
+    return f"{manifest.format_time(since)} to {manifest.format_time(until)}"

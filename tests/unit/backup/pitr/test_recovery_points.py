@@ -17,7 +17,8 @@ from backup.catalog.signing import Keys
 from backup.pitr import archive, history, pruning, recovery_points
 from backup.pitr.history import HistoryReader, RecoveryPoint
 from backup.pitr.recovery_points import RebuildPlan, RecoveryPointError, RecoveryPoints
-from support import memory_store, targets
+from etcd.changelog.segment import RevisionReading
+from support import memory_store, stored_segments, targets
 from support.any_record import replace
 from unit.backup.pitr.sample_archive import CLUSTER, base, segment
 
@@ -206,6 +207,8 @@ def test_history_includes_changes_from_before_redeployment(monkeypatch, tmp_path
         return paths
 
     monkeypatch.setattr(history.segment, "read", read)
+    header = types.SimpleNamespace(revision_readings=())
+    monkeypatch.setattr(history.segment, "read_header_at", lambda _: header)
     place = types.SimpleNamespace(download=download)
     found = HistoryReader(held(new, old), place, tmp_path).recent_changes(b"k", 0.0, 9)  # type: ignore
     assert [change.revision for change in found] == [51, 5]
@@ -369,3 +372,31 @@ def test_restore_uses_later_backup_if_segment_is_damaged(
     )
     way = targets.choose(own, 70, "").plan
     assert (way.base.revision, way.segments) == (100, ())
+
+
+def test_gap_never_ends_before_it_begins():
+    late = segment(51, 60, ended=200.0)
+    (gap,) = held(base(90, at=150.0), base(50), late, segment(91, 95, ended=300.0)).gaps
+    assert gap == "gap: revisions 61 to 89, around 1970-01-01T00:02:30Z"
+    (gap,) = held(base(90, at=10.0), base(50, at=20.0)).gaps
+    assert gap.startswith("gap: revisions 51 to 89,")
+
+
+@pytest.mark.parametrize(("seconds", "revision"), [(1, 50), (3, 52), (9, 54), (15, 56)])
+def test_lagging_archive_dates_changes_as_it_chooses_them(tmp_path, seconds, revision):
+    store, keys = memory_store.Store(), Keys().rotated(1.0)
+    line = stored_segments.Line(store, keys, 50)
+    start = line.until
+
+    def at(offset: float) -> int:
+        return int((start + offset) * 1e9)
+
+    segments = (
+        line.add(54, arrived=at(8), polls=(RevisionReading(at(2), 52, at(2)),)),
+        line.add(58, arrived=at(18), polls=(RevisionReading(at(4), 56, at(4)),)),
+    )
+    reader = HistoryReader(held(base(50), *segments), archive.Archive(store, "here"), tmp_path)
+    point = reader.point_at(start + seconds)
+    changes = reader.changes_around(point, 10)
+    assert (point.revision, len(changes)) == (revision, 8)
+    assert all((each.at <= start + seconds) == (each.revision <= revision) for each in changes)
