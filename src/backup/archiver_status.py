@@ -8,6 +8,7 @@ from backup import keeper_files
 from backup.catalog import listing
 from machine import codec, state_file
 from machine.state_file import Durability, StateFile
+from values import plurals
 
 _STALE_AFTER = 60.0  # seconds after which a status is out of date
 _MAX_LAG = 300.0  # seconds of unarchived changes that count as a fault
@@ -67,6 +68,13 @@ class ArchiverStatus(msgspec.Struct, frozen=True):
         """
         return max(now - self.waiting_since, 0.0) if self.waiting_since else 0.0
 
+    def stored_until(self, now: float) -> float:
+        """Return the Unix time up to which every change is uploaded, or 0 if it is unknown."""
+        if not self.is_active(now):
+            return 0.0
+        is_complete = self.stored >= self.head and not self.error
+        return self.waiting_since or (self.at if is_complete else 0.0)
+
     def problem_message(self, now: float) -> str:
         """Return the message for `juju status`, or "" if the archive is keeping up."""
         if not self.is_active(now) or self.lag(now) < _MAX_LAG + 2 * self.interval:
@@ -89,19 +97,21 @@ class ArchiverStatus(msgspec.Struct, frozen=True):
             text = "the archive's newest changes cannot be restored until the next backup"
             since = 0.0
         elif behind > 0:
-            text = f"the archive is {self.lag(now):.1f} s and {behind} revisions behind"
+            text = f"the archive is {plurals.count(behind, 'revision')} behind"
         if self.error:
             text += f" ({self.error})"
+        lines = [text]
         if self.pending:
-            text += f"; segments waiting for upload: {self.pending}"
+            lines.append(f"segments waiting for upload: {self.pending}")
         if since:
             span = listing.format_duration(max(now - since, 0))
-            text += f"; it covers the last {span} without a gap"
+            lines.append(f"it covers the last {span} without a gap")
         if verified:
-            text += f"; it is verified up to {listing.format_duration(max(now - verified, 0))} ago"
+            age = listing.format_duration(max(now - verified, 0))
+            lines.append(f"it is verified up to {age} ago")
         if self.gap:
-            text += f"; {self.gap}, {listing.format_duration(max(now - self.gap_at, 0))} ago"
-        return text
+            lines.append(f"{self.gap}, {listing.format_duration(max(now - self.gap_at, 0))} ago")
+        return "\n".join(lines)
 
 
 _STATUS = codec.Codec(ArchiverStatus, dict.fromkeys(("gap", "error"), codec.Form(sanitize=True)))
