@@ -255,6 +255,8 @@ class Agent(threading.Thread):
                     actions.finish(task, "failed", "action terminated")
             self._forget_peers()
             unit.state.relations = {k: v for k, v in unit.state.relations.items() if not v.dropped}
+            for local in unit.state.relations.values():
+                local.reloaded = True
             unit.state.leader_settings_version = None  # Juju keeps this only in memory.
             if unit.state.step == "pending":
                 self.hooks.record_failure(unit.state.hook)

@@ -185,7 +185,7 @@ class Context:
                 continue
             ending = not (relation.active and databag.in_scope)
             delivered = self.unit.state.relations.get(relation.id)
-            if not relation.peer and ending and not (delivered and delivered.members):
+            if ending and not (delivered and delivered.members):
                 continue
             found.append(relation.id)
         return [f"{endpoint}:{number}" for number in sorted(found)]

@@ -55,7 +55,10 @@ def observe(
             for relation in state.relations_of(unit.application)
         }
         | _departing_relations(unit),
-        storage={i.id: i.attachment for i in state.storage_of(unit.name)},
+        storage={
+            each.id: "lost" if each.attachment_lost else each.attachment
+            for each in state.storage_of(unit.name)
+        },
         secrets=hooks,
         task=next(
             (t.id for t in state.tasks if t.receiver == unit.name and t.status == "pending"), ""

@@ -127,6 +127,14 @@ class Behaviour:
         labels=("refused", "accepted; the content is deleted"),
         test="test_storage_location_and_detachment_depend_on_juju_version",
     )
+    destroy_model_loses_attachments: bool = _differs(
+        "`destroy-model` deletes a volume's attachment at once: `storage-detaching` does not run, "
+        "and `storage-get` fails for a volume that `storage-list` still shows",
+        *(True, False),
+        labels=("yes", "no (assumed)"),
+        source="observed on Juju 3.6.26 (LXD); 4.0 was not checked",
+        test="test_attachment_in_destroyed_model_depends_on_juju_version",
+    )
     hook_variables: tuple[tuple[str, str], ...] = _differs(
         "Hook variables that only this version has",
         (
@@ -319,10 +327,15 @@ LIMITATIONS = (
         "none: a test that waits for it passes on both",
     ),
     Limitation(
-        "After an agent's restart a peer relation may run `broken`, and `JUJU_REMOTE_APP` may be "
-        "empty (a defect)",
-        "never",
-        "none: intermittent",
+        "After its agent has restarted, a unit that is being removed runs the peer relation's "
+        "`broken` before `stop`, and `JUJU_REMOTE_APP` may be empty in any `broken` (a defect)",
+        "the same order of hooks; `JUJU_REMOTE_APP` is empty only for the peer relation",
+        "test_peer_relation_breaks_before_stop_after_agent_restart",
+    ),
+    Limitation(
+        "3.6: `destroy-model` hangs after it has deleted a volume's attachment (a defect)",
+        "it finishes",
+        "none: a test would hang on Juju",
     ),
     Limitation(
         "After a reboot hooks may run before storage is mounted (a defect, juju/juju#21135)",

@@ -154,6 +154,8 @@ class LocalRelation:
     """The relation without its databags, if the controller has dropped it."""
     departs: bool = False
     """Whether `relation-departed` runs for the members of the dropped relation."""
+    reloaded: bool = False
+    """Whether the agent has restarted since it entered. It then forgets that this is a peer."""
 
 
 @dataclasses.dataclass
@@ -382,6 +384,8 @@ class StorageInstance:
     life: str = ALIVE
     attachment: str = ""
     """`attaching` (the host is preparing it), `attached`, `detaching`, or "" if detached."""
+    attachment_lost: bool = False
+    """Whether the controller has deleted the attachment, although the agent still lists it."""
     remove_after_detach: bool = False
     directory: str = ""
     """The host directory of a detachable instance, or "" if it is on the machine's own disk."""

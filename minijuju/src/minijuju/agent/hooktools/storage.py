@@ -25,7 +25,7 @@ def storage_get(call: toolkit.Call) -> Any:
     if not storage_id:
         raise toolkit.UsageError("no storage instance specified")
     instance = next((each for each in call.context.storage() if each.id == storage_id), None)
-    if instance is None:
+    if instance is None or instance.attachment_lost:
         raise errors.JujuError(f'storage "{storage_id}" not found')
     values = {"kind": instance.kind, "location": instance.location}
     if not call.word(0):

@@ -7,7 +7,7 @@ from typing import Any
 
 from minijuju.controller.api.base import ApiBase
 from minijuju.model import behaviour, errors, records, store, times
-from minijuju.model.rules import lifecycle
+from minijuju.model.rules import lifecycle, storage
 
 MODEL_DEFAULTS: dict[str, Any] = {
     "automatically-retry-hooks": True,
@@ -86,6 +86,7 @@ class ModelApi(ApiBase):
             )
         with self.store.transaction():
             state.model.life = records.DYING
+            storage.lose_attachments(state)
             for application in state.applications:
                 lifecycle.destroy_application(
                     state, application, force=force, no_wait=True, destroy_storage=destroy_storage

@@ -56,7 +56,7 @@ class Remote:
     address_hash: str = ""
     relations: Mapping[int, RemoteRelation] = dataclasses.field(default_factory=dict)
     storage: Mapping[str, str] = dataclasses.field(default_factory=dict)
-    """The attachment state of each storage ID: `attaching`, `attached` or `detaching`."""
+    """The state of each storage ID: `attaching`, `attached`, `detaching` or `lost`."""
     secrets: Sequence[records.Hook] = ()
     """The secret hooks that are due, in order."""
     task: str = ""
@@ -194,7 +194,8 @@ def _storage_operations(local: records.AgentState, remote: Remote) -> Iterator[O
     if local.hook is not None:
         return
     for storage_id in local.storage:
-        if remote.dying or remote.storage.get(storage_id) == "detaching":
+        attachment = remote.storage.get(storage_id)
+        if attachment == "detaching" or (remote.dying and attachment != "lost"):
             yield _storage_hook(storage_id, "detaching")
     if remote.dying:
         return
@@ -273,6 +274,8 @@ def _relation_operations(
     if leaving:
         if not relation.peer:
             yield _relation_hook(relation, "broken", "")
+        elif delivered.reloaded:
+            yield _relation_hook(dataclasses.replace(relation, remote_app=""), "broken", "")
         return
     if relation.app_version != delivered.app_version:
         yield _relation_hook(relation, "changed", "")

@@ -226,6 +226,13 @@ def remove(
     instance.life = records.DEAD
 
 
+def lose_attachments(state: store.ModelState) -> None:
+    """Delete the attachments of all volumes without a hook, as `destroy-model` may."""
+    if state.behaviour.destroy_model_loses_attachments:
+        for instance in state.storage:
+            instance.attachment_lost = instance.detachable and bool(instance.owner)
+
+
 def mark_detached(state: store.ModelState, instance: records.StorageInstance) -> None:
     """Record that a storage instance is detached.
 
