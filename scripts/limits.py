@@ -20,7 +20,7 @@ from cluster.maintenance import policy as maintenance
 from cluster.maintenance import room
 from cluster.model import versions
 from cluster.model.view import Policy
-from cluster.rules import leave, restore, stalls
+from cluster.rules import restore, stalls
 from cluster.takeover import preconditions
 from cluster.upgrade import rollout
 from commands.diagnostics import check_machine, usage
@@ -29,6 +29,7 @@ from etcd.admin import old_cluster
 from etcd.changelog import events, leases
 from etcd.release import dry_run
 from etcd.server import config_check
+from hook.backups import last_writes, related_remote
 from hook.context import settings
 from hook.lifecycle import installed_releases
 from hook.standby import orders
@@ -259,8 +260,13 @@ def timeouts() -> Rows:
             scaled(POLICY.learner_deadline, queries.TRANSFER_RATE),
         ),
         (
-            "For the last backup before a removal",
-            duration(leave.LAST_BACKUP_WAIT),
+            "For saving the last writes before a removal",
+            duration(last_writes.TIME_LIMIT),
+        ),
+        (
+            "For a removal that still saves its last writes through a removed `s3-credentials` "
+            "relation",
+            duration(related_remote.GRACE),
         ),
         (
             "With a standby: for the remote, before etcd starts anyway",

@@ -18,6 +18,7 @@ if __name__ == "__main__":
 
 import ops
 
+import errors
 from etcd.datadir import root as data_root
 from etcd.datadir.root import DataRoot
 from etcd.server import service
@@ -160,8 +161,9 @@ class EtcdCharm(ops.CharmBase):
         if isinstance(event, ops.UpdateStatusEvent) and self._check_idle():
             return
         fast_path.invalidate()
+        self._save_last_writes()
         if isinstance(event, ops.RemoveEvent):
-            self._uninstall()
+            self._show_maintenance(install.uninstall(self._identity()))
             return
         try:
             if isinstance(event, ops.InstallEvent):
@@ -175,10 +177,31 @@ class EtcdCharm(ops.CharmBase):
                 failures.stop_for_detached_storage(self.unit.name, event.storage.full_id)
             elif self.peers.related:
                 self._reconcile(event)
+                self._save_last_writes()  # The other units may have been removed meanwhile.
         except tuple(unit_status.ERROR_REASONS) as error:
             self._status = unit_status.from_error(error)
             failures.schedule_retry(self, self.peers, event, error)
         self._status = failures.report_install_error(self._status)
+
+    def _save_last_writes(self) -> None:
+        """If this unit's removal ends the cluster, get its last writes off the machine.
+
+        That is so if no unit will remain. It is also so if the member still runs when the peer
+        relation is gone: the planner, which would hand its data over, cannot run any more.
+        """
+        try:
+            others_stay = self.peers.planned() > 0
+            if not self.peers.dying or (others_stay and self.peers.related):
+                return
+        except PeerError:  # The reconcile reports this, and the next hook tries again.
+            return
+        from hook.backups import last_writes  # Only a removal loads this.
+
+        last_writes.save_before_removal(self._show_maintenance, only_if_running=others_stay)
+
+    def _show_maintenance(self, message: str) -> None:
+        with contextlib.suppress(ops.ModelError):  # Juju may have deleted the unit meanwhile.
+            self.unit.status = ops.MaintenanceStatus(untrusted.printable(message))
 
     def _migrate(self) -> None:
         from hook.lifecycle import migration
@@ -186,11 +209,6 @@ class EtcdCharm(ops.CharmBase):
         migration.run(
             self.certificates.has_signed, lambda: self.build_node().settings.certificate_key_type
         )
-
-    def _uninstall(self) -> None:
-        message = install.uninstall(self._identity())
-        with contextlib.suppress(ops.ModelError):  # Juju may have deleted the unit meanwhile.
-            self.unit.status = ops.MaintenanceStatus(untrusted.printable(message))
 
     def _ignores(self, event: ops.EventBase) -> bool:
         """Return whether the event has nothing for the charm to act on."""
@@ -270,7 +288,12 @@ class EtcdCharm(ops.CharmBase):
             DataError: the storage or disk that holds this unit's data is not mounted.
         """
         machine_owner.check(self._identity(), lambda: self.peers.has_published)
-        attached = [storage.location for storage in self.model.storages["data"]]
+        try:
+            attached = [storage.location for storage in self.model.storages["data"]]
+        except ops.ModelError as error:  # `destroy-model` deletes a volume's attachment at once.
+            raise errors.DataError(
+                f"Juju cannot locate this unit's storage: {str(error).strip()}"
+            ) from error
         local = LocalState(self.unit.name)
         mounted = local.await_storage(attached[0]) if attached else None
         if not attached:

@@ -9,13 +9,14 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import functools
+import json
 import math
 import os
 import pathlib
 import shutil
 import tempfile
 import time
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 from msgspec import structs
@@ -27,19 +28,23 @@ from backup.catalog import manifest as backup_manifest
 from backup.catalog.manifest import Manifest
 from backup.catalog.repository import Catalog
 from backup.comparison import BackupComparison
+from cluster.model import versions
 from cluster.model.view import Member
-from etcd.changelog import last_write
+from etcd.changelog import auth, last_write
 from etcd.client import responses, snapshot_pace
 from etcd.client.api import Client
 from etcd.client.responses import LastWrite
+from etcd.datadir import inspection
+from etcd.datadir.stamp import Stamp
 from etcd.offline import snapshot as etcd_snapshot
-from etcd.storage import bbolt, bbolt_compact
+from etcd.server import service
+from etcd.storage import bbolt, bbolt_compact, bbolt_writer
 from etcd.storage.bbolt import FormatError
 from machine import files, untrusted, waiting
 from values import sizes
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Generator
+    from collections.abc import Callable, Generator, Iterable
 
 
 LOCK = pathlib.Path("/run/etcd-charm/member.lock")
@@ -52,6 +57,7 @@ _CANCELLATIONS = 2  # snapshots of one backup that may give way to a member that
 _COMPACTION_WAIT = 120.0  # seconds
 _PROGRESS_INTERVAL = 5.0  # seconds between progress messages
 _PREFIX = "etcd-backup-"
+_DATABASE = "member/snap/db"
 
 
 class Origin(msgspec.Struct, frozen=True):
@@ -228,35 +234,97 @@ def stage_snapshot(
             raise errors.UnreachableError(
                 "no backup was taken: a restore or a recovery replaced the cluster meanwhile"
             )
-        name = backup_manifest.new_id(taken_at, stamp.generation, facts.revision)
-        manifest = Manifest(
-            id=name,
-            file=name + backup_manifest.SUFFIXES[""],
-            cluster_id=status.cluster_id,
-            generation=stamp.generation,
-            token=stamp.token,
-            revision=facts.revision,
-            raft_index=status.raft_applied,
-            etcd_version=status.version,
-            storage_version=facts.storage_version,
-            size=snapshot.size,
-            sha256=snapshot.sha256,
-            stored_size=snapshot.size,
-            stored_sha256=snapshot.sha256,
-            compression="",
-            keys=0,
-            # etcd allows any member name, but unprintable characters make a manifest invalid.
-            members=tuple(untrusted.printable(member.name, 256) for member in members),
-            taken_by=origin.unit,
-            taken_at=taken_at,
-            duration=0.0,
-            extra_state=facts.extra_state,
-            highest_revision=max(origin.highest_revision, facts.revision),
-            compacted=facts.compacted,
-            auth_revision=facts.auth_revision,
-            last_write=facts.last_write,
+        names = (member.name for member in members)
+        manifest = _build_manifest(
+            snapshot, facts, origin, stamp, status.cluster_id, status.version, names, taken_at
         )
         yield manifest, snapshot.path
+
+
+class StoppedMember(NamedTuple):
+    """What the database of a stopped member holds."""
+
+    cluster_id: int
+    revision: int
+    auth: auth.AuthState
+
+
+def read_stopped(data_dir: pathlib.Path) -> StoppedMember:
+    """Return what a stopped member holds. Raise `errors.DataError` if that is unreadable."""
+    try:
+        if (ids := inspection.read_ids(data_dir)) is None:
+            raise ValueError("its write-ahead log names no cluster")
+        with bbolt.File(data_dir / _DATABASE) as file:
+            return StoppedMember(ids.cluster_id, bbolt.revision(file), auth.read_state(file))
+    except (OSError, ValueError) as error:
+        raise errors.DataError(f"cannot read {data_dir}: {error}") from error
+
+
+def back_up_stopped(
+    data_dir: pathlib.Path, stamp: Stamp, catalog: Catalog, workdir: pathlib.Path, origin: Origin
+) -> Manifest:
+    """Upload a stopped member's database as a backup. No other member confirms its data.
+
+    For the arguments and the errors, see `create_backup`.
+    """
+    taken_at = time.time()
+    cluster_id = read_stopped(data_dir).cluster_id
+    with work_directory(workdir) as folder:
+        _check_space(workdir, inspection.database_size(data_dir))
+        path = folder / "snapshot.db"
+        shutil.copyfile(data_dir / _DATABASE, path)
+        etcd_snapshot.check_pages(path)
+        snapshot = responses.Download(path, *bbolt_writer.append_hash(path), 0.0)
+        with bbolt.File(path) as file:
+            names = [json.loads(each).get("name", "") for each in file.rows(b"members").values()]
+        version = versions.dotted(service.version())
+        manifest = _build_manifest(
+            snapshot, _read_facts(path), origin, stamp, cluster_id, version, names, taken_at
+        )
+        has_room = not files.space_problem(workdir, manifest.size)
+        if has_room and (method := compression.choose(path)):
+            manifest, path = compress_snapshot(manifest, path, method)
+        return catalog.publish(manifest, path)
+
+
+def _build_manifest(
+    snapshot: responses.Download,
+    facts: _Facts,
+    origin: Origin,
+    stamp: Stamp,
+    cluster_id: int,
+    etcd_version: str,
+    members: Iterable[str],
+    taken_at: float,
+) -> Manifest:
+    name = backup_manifest.new_id(taken_at, stamp.generation, facts.revision)
+    return Manifest(
+        id=name,
+        file=name + backup_manifest.SUFFIXES[""],
+        cluster_id=cluster_id,
+        generation=stamp.generation,
+        token=stamp.token,
+        revision=facts.revision,
+        raft_index=facts.applied_index,
+        etcd_version=etcd_version,
+        storage_version=facts.storage_version,
+        size=snapshot.size,
+        sha256=snapshot.sha256,
+        stored_size=snapshot.size,
+        stored_sha256=snapshot.sha256,
+        compression="",
+        keys=0,
+        # etcd allows any member name, but unprintable characters make a manifest invalid.
+        members=tuple(untrusted.printable(member, 256) for member in members),
+        taken_by=origin.unit,
+        taken_at=taken_at,
+        duration=0.0,
+        extra_state=facts.extra_state,
+        highest_revision=max(origin.highest_revision, facts.revision),
+        compacted=facts.compacted,
+        auth_revision=facts.auth_revision,
+        last_write=facts.last_write,
+    )
 
 
 def _check_space(workdir: pathlib.Path, size: int) -> None:
@@ -334,6 +402,7 @@ def _directory_lock(folder: pathlib.Path, *, wait: bool = False) -> Generator[bo
 
 class _Facts(msgspec.Struct, frozen=True):
     revision: int
+    applied_index: int
     storage_version: str
     extra_state: str
     compacted: int
@@ -437,6 +506,7 @@ def _read_facts(path: pathlib.Path) -> _Facts:
             version = file.get(file.bucket(b"meta"), b"storageVersion") or b""
             return _Facts(
                 bbolt.revision(file),
+                bbolt.applied_index(file),
                 version.decode(errors="replace"),
                 etcd_snapshot.read_extra_state(file),
                 bbolt.compacted_revision(file),

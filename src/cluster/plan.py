@@ -20,7 +20,7 @@ from cluster.ca import rotation
 from cluster.model import generation
 from cluster.model.advisory import Advisory
 from cluster.model.mode import Mode, Stage
-from cluster.model.steps import Commit, Propose, ScheduleReconcile, Steps, TakeLastBackup
+from cluster.model.steps import Commit, Propose, ScheduleReconcile, Steps
 from cluster.model.takeover_record import TakeoverPhase
 from cluster.model.view import View
 from cluster.modes import promotion
@@ -187,7 +187,6 @@ RULES: tuple[tuple[Rule, set[tuple[bool, bool]], Modes], ...] = (
     # These come late, because they keep failing while the disk is full.
     (restore.finish, UNIT, Modes(OWN, paused=RUNS)),
     (release_transfer.serve_release, UNIT, Modes(OWN, TAKEOVER, PROMOTION, paused=RUNS)),
-    (leave.take_last_backup, LEAVER, Modes(OWN, paused=RUNS)),
     (leave.leave, LEAVER, Modes(NEW, OWN, PROMOTION, paused=RUNS)),
     (takeover.withdraw, LEAVER, Modes(TAKEOVER, paused=RUNS)),
     (pause.release_lock, ALL, Modes(OWN, TAKEOVER, PROMOTION, paused=ONLY)),
@@ -357,7 +356,5 @@ def timer_keys(view: View) -> tuple[str, ...]:
         keys.append(join.queue_timer_key(view))
     if queries.lock_holder(view):
         keys.append(queries.lock_timer_key(view))
-    if leave.is_shutting_down(view):
-        keys.append(TakeLastBackup.TIMER)
     # An upgrade must not time out while the pause keeps it from making progress.
     return (*keys, *(() if view.mode.paused else rollout.timer_keys(view)))

@@ -1,9 +1,8 @@
-"""Archives the tail of a replaced cluster: the revisions that its archiver never uploaded.
+"""Archives the tail of a stopped cluster: the revisions that its archiver never uploaded.
 
-During a restore the old members stop one after another, and clients keep writing until quorum is
-lost. No watch can be relied on to see those last writes. But a member applies a write before it
-acknowledges it, so the write is in that member's database file. Each unit therefore reads the
-missing revisions from its own retained database and stores them as ordinary segments.
+During a restore or a removal the members stop one after another, and clients keep writing until
+quorum is lost. No watch can be relied on to see those last writes. So each unit reads the missing
+revisions from its own database, and stores them as ordinary segments (`hook.backups.last_writes`).
 
 Only the database is read, and not the WAL. The WAL may end in entries that were never committed,
 and other members may have used the same revision numbers for other writes. If the member was
@@ -75,62 +74,71 @@ def archive_missing_revisions(
     recorded: archive.Archive,
     keys: Keys,
     folder: pathlib.Path,
-) -> bool:
+) -> int:
     """Add to the archive the revisions that a stopped member has and the archive lacks.
 
     `data_dir` is only read. `folder` is an empty private folder to work in.
 
     Returns:
-        False if the remote failed. The segments to upload are then in `folder / SEGMENTS`.
+        The revision at which the archive ends, or 0 if the member has no data.
 
     Raises:
-        errors.ArchiveError: the data is damaged, contradicts the archive, or was compacted past
-            the end of the archive.
+        RemoteError: the remote failed. The segments to upload are then in `folder / SEGMENTS`.
+        errors.GapError: the data was compacted past the end of the archive.
+        errors.ArchiveError: the data is damaged, or contradicts the archive.
         OSError: a file cannot be read or written.
     """
     database = data_dir / "member" / "snap" / "db"
+    failure = None
     try:
         ids = wal.member_ids(data_dir)
         if ids is None:
-            return True
+            return 0
         member_id, cluster_id = ids
         stopped = min(database.lstat().st_mtime, time.time())
         with bbolt.File(database) as file:
-            _warn_about_log(data_dir, file)
             try:
                 end = _find_end(catalog, recorded, cluster_id, folder)
-                reachable = True
             except RemoteError as error:
-                log.warning(
-                    "Cannot find out where the archive ends, so the most recent revisions are "
-                    "saved for a later upload: %s",
-                    error,
-                )
                 after = max(bbolt.compacted_revision(file), bbolt.revision(file) - _BLIND)
                 end = _End(after, stopped)
-                reachable = False
-            if end.revision >= bbolt.revision(file):
-                return True
-            _check_continues(file, end)
-            version = file.get(file.bucket(b"cluster"), b"clusterVersion") or b""
-            header = segment.Header(
-                cluster_id, member_id, version.decode(), stamp.generation, stamp.token
-            )
-            written = list(_write(file, header, end, stopped, keys, folder / SEGMENTS))
+                failure = error
+            written: list[archive.Segment] = []
+            if end.revision < bbolt.revision(file):
+                _check_continues(file, end)
+                version = file.get(file.bucket(b"cluster"), b"clusterVersion") or b""
+                header = segment.Header(
+                    cluster_id, member_id, version.decode(), stamp.generation, stamp.token
+                )
+                written += _write(file, header, end, stopped, keys, folder / SEGMENTS)
     except (ValueError, IndexError) as error:
         raise errors.ArchiveError(f"{data_dir} is damaged: {error}") from error
-    return reachable and _upload(recorded, written, folder / SEGMENTS)
+    if failure:
+        raise failure
+    for each in written:
+        recorded.remote.put(folder / SEGMENTS / each.name, each.name)
+        (folder / SEGMENTS / each.name).unlink()
+        log.info("Archived revisions %d to %d from %s", each.first, each.last, data_dir)
+    return written[-1].last if written else end.revision
 
 
-def _warn_about_log(data_dir: pathlib.Path, file: bbolt.File) -> None:
-    """Log a warning if the WAL has writes that the database, and so the archive, may lack."""
-    tail = wal_tail.read(wal.log_files(data_dir), bbolt.applied_index(file))
+def warn_about_log(data_dir: pathlib.Path) -> None:
+    """Log a warning if the WAL has writes that the database, and so any upload, may lack.
+
+    Nothing is logged for unreadable data, because the upload reports that.
+    """
+    try:
+        with bbolt.File(data_dir / "member" / "snap" / "db") as file:
+            revision = bbolt.revision(file)
+            tail = wal_tail.read(wal.log_files(data_dir), bbolt.applied_index(file))
+    except (OSError, ValueError, IndexError):
+        return
     if writes := sum(request.writes_keys for request in tail.requests):
         log.warning(
-            "Up to %d writes after revision %d of the replaced cluster are only in this member's "
-            "write-ahead log, and are not archived from it. To get them back, restore %s",
+            "Up to %d writes after revision %d are only in this member's write-ahead log, and "
+            "are not uploaded from it. To get them back, restore %s",
             writes,
-            bbolt.revision(file),
+            revision,
             data_dir,
         )
 
@@ -170,12 +178,12 @@ def _find_end(
 def _check_continues(file: bbolt.File, end: _End) -> None:
     """Check that a member's database can extend the archive from its last revision, `end`.
 
-    Raise `errors.ArchiveError` if the database is compacted beyond that revision, or holds
-    different data at that revision.
+    Raise `errors.GapError` if the database is compacted beyond that revision, and
+    `errors.ArchiveError` if it holds different data at that revision.
     """
     compacted = bbolt.compacted_revision(file)
     if end.revision < compacted:
-        raise errors.ArchiveError(
+        raise errors.GapError(
             f"the archive ends at revision {end.revision}, but etcd has compacted its history up "
             f"to revision {compacted}, so the revisions in between cannot be archived"
         )
@@ -215,8 +223,7 @@ def _write(
     while last < newest:
         if total > _TOTAL_SIZE:
             log.warning(
-                "Revisions %d to %d of the replaced cluster were not archived: the size limit "
-                "for one attempt was reached",
+                "Revisions %d to %d were not archived: the size limit for one attempt was reached",
                 last + 1,
                 newest,
             )
@@ -275,23 +282,3 @@ def _rows(file: bbolt.File, first: int) -> Iterator[tuple[int, bool, bytes]]:
         raise FormatError("the database has no bucket named key")
     for key, row in file.items(bucket, start):
         yield int.from_bytes(key[:8], "big"), key[replay.ROW_KEY.size :] == _TOMBSTONE, row
-
-
-def _upload(
-    recorded: archive.Archive, written: list[archive.Segment], folder: pathlib.Path
-) -> bool:
-    """Upload segments in order and delete the local files. Return whether all were uploaded."""
-    for each in written:
-        try:
-            recorded.remote.put(folder / each.name, each.name)
-        except RemoteError as error:
-            log.warning(
-                "Cannot upload the replaced cluster's changes from revision %d onwards. They are "
-                "kept for a later upload: %s",
-                each.first,
-                error,
-            )
-            return False
-        (folder / each.name).unlink()
-        log.info("Archived revisions %d to %d of the replaced cluster", each.first, each.last)
-    return True

@@ -119,17 +119,6 @@ class Stop(Step, frozen=True):
     last: bool = False
 
 
-class TakeLastBackup(Step, frozen=True):
-    """Back up a cluster whose units are all being removed, if anything has changed.
-
-    The step ends within `seconds`, and a failure is only logged. Either way it then expires the
-    timer `TIMER`, so it is repeated only if its hook is killed.
-    """
-
-    TIMER: ClassVar[str] = "last-backup"
-    seconds: float
-
-
 class SetAside(Step, frozen=True):
     """Move `current/` into `kept/`, after etcd has stopped. Nothing is deleted."""
 

@@ -1,7 +1,7 @@
 """Rules for removing members.
 
 A departing unit removes its own member. The Juju leader removes members that have no unit. If no
-unit remains, the members take a last backup and stop.
+unit remains, the members stop.
 """
 
 from __future__ import annotations
@@ -13,26 +13,7 @@ from cluster.model.steps import Steps
 from cluster.model.view import Service, View
 from cluster.rules import join, local_member, restore
 
-LAST_BACKUP_WAIT = 900.0
-"""Seconds by which the last backup may delay a unit's removal."""
 _WAIT = steps.ScheduleReconcile(1.0)
-
-
-def take_last_backup(view: View) -> Steps | None:
-    """Take a backup before the cluster stops for good, because Juju may destroy every disk."""
-    left = LAST_BACKUP_WAIT - view.elapsed(steps.TakeLastBackup.TIMER)
-    return (steps.TakeLastBackup(left),) if left > 0 and is_shutting_down(view) else None
-
-
-def is_shutting_down(view: View) -> bool:
-    """Return whether all units are leaving, and this unit's etcd still serves clients' data."""
-    return (
-        view.dying
-        and not queries.alive_units(view)
-        and view.etcd.service is Service.RUNNING
-        and queries.has_own_data(view)
-        and not view.disk.blocks_clients
-    )
 
 
 def leave(view: View) -> Steps | None:

@@ -27,7 +27,6 @@ SENTENCES: dict[type[steps.Step], str] = {
     steps.StageStart: "",
     steps.Discard: "Deleting the data that was prepared for a cancelled restore or recovery",
     steps.Stop: "Stopping etcd",
-    steps.TakeLastBackup: "Checking whether a last backup is needed, because no unit will remain",
     steps.SetAside: "Moving the current data aside, where it is kept ({step.reason})",
     steps.Adopt: "Switching to the prepared data",
     steps.PutBack: "Switching back to the earlier data",

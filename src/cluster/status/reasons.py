@@ -204,10 +204,16 @@ REASONS: Mapping[str, Reason] = {
     ),
     "leaving": Reason(
         "maintenance",
-        ("Leaving the load balancer", "Leaving the cluster", "Cannot leave yet: …"),
+        (
+            "Leaving the load balancer",
+            "Leaving the cluster",
+            "Cannot leave yet: …",
+            "Saving the last writes to …",
+        ),
         "The unit is being removed.",
-        "It waits until the others have quorum without it.",
-        "If it cannot leave, start the named machine, or run `juju add-unit etcd`.",
+        "It waits until the others have quorum without it, or the remote has its last writes.",
+        "If it cannot leave, start the named machine, or run `juju add-unit etcd`. If the remote "
+        "fails, repair it within the time that the status shows.",
     ),
     "corrupt": Reason(
         "blocked",

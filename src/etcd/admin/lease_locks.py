@@ -33,8 +33,6 @@ STOP = Lock(int.from_bytes(b"stop", "big"), 30)
 
 The restart lock cannot do that, because the keeper has no access to Juju.
 """
-LAST_BACKUP = Lock(int.from_bytes(b"last", "big"), 30)
-"""Orders the last backups of units that are removed together."""
 
 
 def announcement(member_id: int) -> Lock:

@@ -228,10 +228,6 @@ class Client:
             return self.transport.failover(attempt, limit)
         return attempt(normalize_url(endpoint), limit)
 
-    def applied_revision(self, endpoint: str) -> int:
-        """Return one member's revision. This needs no quorum, and the member may be behind."""
-        return self._request_status(normalize_url(endpoint), self.timeout).header.revision
-
     def _request_status(self, endpoint: str, timeout: float) -> proto.StatusResponse:
         request = proto.StatusRequest()
         return self.transport.send(endpoint, "Maintenance/Status", request, timeout)

@@ -23,7 +23,7 @@ from cluster.analysis import revision_bump
 from cluster.model.generation import RemoteBackup, Source
 from cluster.model.mode import Role
 from cluster.modes import table
-from hook.backups import snapshot_lists
+from hook.backups import related_remote, snapshot_lists
 from hook.certificates import operator_clients
 from keeper import reporting, systemd_unit
 from machine import files, processes, state_file
@@ -147,6 +147,7 @@ class Backups:
         settings, problem = self._choose_keeper_remote()
         if settings:
             self._share_folder_memory(settings)
+        self._track_related_remote(settings)
         unread = self._copy.state is selection.RemoteState.UNREADABLE
         systemd_unit.ensure(
             self.node.charm_dir,
@@ -165,6 +166,15 @@ class Backups:
             if (message := reporting.task_problem())
             else None
         )
+
+    def _track_related_remote(self, settings: RemoteSettings | None) -> None:
+        """Remember the keeper's remote, `settings`, if it is the relation's."""
+        if self.node.settings.backup_remote:
+            related_remote.FILE.remove()
+        elif settings is None:
+            related_remote.record_removal()
+        elif settings == self._chosen.settings:
+            related_remote.FILE.write(related_remote.Target(settings, self.archives))
 
     def _share_folder_memory(self, settings: RemoteSettings) -> None:
         """Let a new unit know that the folder has backups, in case it lacks the share's mount."""

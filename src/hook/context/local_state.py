@@ -119,10 +119,6 @@ class LocalState:
         if wanted != before:
             _write_timers(wanted)
 
-    def expire_timer(self, key: str) -> None:
-        """Make a timer older than any timeout, for as long as the planner keeps it."""
-        _write_timers({**self.read_timers(), key: 0.0})
-
     def cached_data_check(self, key: str) -> bool | None:
         """Return whether the data check cached under `key` found damage, or None if not cached."""
         recorded, _, found = DATA_CHECK_FILE.read().rpartition("\n")

@@ -1,4 +1,4 @@
-"""Executes the planner's steps that read or write backups: for a restore, or a removal."""
+"""Executes the planner's steps that read or write backups, for a restore or a recovery."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import errors
 from cluster.model import steps
-from hook.backups import archive_tail, damage_reports, last_backup
+from hook.backups import damage_reports, last_writes
 from hook.reconcile import observe
 from hook.restore import prepare, space_checks
 
@@ -24,8 +24,6 @@ def execute(node: Node, backups: Backups, step: steps.Step) -> None:
             _prepare_restored_data(node, backups, step)
         case steps.Finish():
             _clean_up_after_restore(node, step)
-        case steps.TakeLastBackup():
-            _take_last_backup(node, backups, step)
         case _:
             raise TypeError(f"no handler for {step!r}")
 
@@ -53,7 +51,7 @@ def _clean_up_after_restore(node: Node, step: steps.Finish) -> None:
         # that was moved aside by an earlier restore, or found on storage attached later.
         if kept.stamp is None or kept.stamp.token != record.detail.previous_token:
             continue
-        archive_tail.archive_tail(kept)
+        last_writes.archive_replaced(kept)
         if record.skip_backup:
             node.root.delete_retained(kept)
         elif record.keep:
@@ -61,11 +59,3 @@ def _clean_up_after_restore(node: Node, step: steps.Finish) -> None:
     shutil.rmtree(node.download_dir, ignore_errors=True)
     damage_reports.clear(node)
     observe.FINISHED_FILE.inside(node.root.current).write(record.number)
-
-
-def _take_last_backup(node: Node, backups: Backups, step: steps.TakeLastBackup) -> None:
-    verify = node.settings.recover_total_loss
-    try:
-        last_backup.take(backups, step.seconds, verify=verify)
-    finally:
-        node.local_state.expire_timer(step.TIMER)

@@ -372,7 +372,6 @@ class Executor:
 
     @do.register(steps.Prepare)
     @do.register(steps.Finish)
-    @do.register(steps.TakeLastBackup)
     def _do_backup_step(self, step: steps.Step) -> None:
         from hook.reconcile import backup_steps
 

@@ -16,7 +16,7 @@ from etcd.datadir.stamp import Stamp
 from etcd.server import service
 from etcd.storage import bbolt
 from functional import minors
-from hook.backups import archive_tail
+from hook.backups import last_writes
 from hook.backups.sources import RestoreSources
 from keeper.archiver.start import Base
 
@@ -80,13 +80,13 @@ def test_last_writes_of_replaced_cluster_can_be_restored(site):
     kept = retire(site)
     assert last_restorable(site) < last
 
-    archive_tail.archive_tail(kept, site.folder / "keeper.json")
+    last_writes.archive_replaced(kept, site.folder / "keeper.json")
 
     restored = site.snapshot_of(RestoreSources(site.backups).select(revision=last).detail)
     for name in (b"key", b"lease"):
         assert bucket(restored, name) == bucket(kept.path / "etcd/member/snap/db", name)
     segments = site.operations.recovery_points().segments
-    archive_tail.archive_tail(kept, site.folder / "keeper.json")
+    last_writes.archive_replaced(kept, site.folder / "keeper.json")
     assert site.operations.recovery_points().segments == segments, (
         "a second unit must find nothing left to archive"
     )
@@ -100,7 +100,7 @@ def test_last_writes_wait_in_outbox_while_remote_is_down(site, tmp_path):
     (tmp_path / "disk").rename(tmp_path / "away")
     (tmp_path / "disk").write_text("a file in place of the remote's folder")
 
-    archive_tail.archive_tail(kept, site.folder / "keeper.json")
+    last_writes.archive_replaced(kept, site.folder / "keeper.json")
 
     assert list(keeper_files.OUTBOX.glob("*/*.seg"))
     (tmp_path / "disk").unlink()
@@ -118,7 +118,7 @@ def test_writes_that_are_only_in_the_wal_cause_a_warning(site, caplog):
     kept = retire(site)
     (kept.path / "etcd/member/snap/db").write_bytes(old)
 
-    archive_tail.archive_tail(kept, site.folder / "keeper.json")
+    last_writes.archive_replaced(kept, site.folder / "keeper.json")
 
     assert "Up to 1 writes" in caplog.text and str(kept.path) in caplog.text
 
@@ -134,7 +134,7 @@ def test_last_writes_of_diverged_member_are_not_archived(site):
     database = kept.path / "etcd/member/snap/db"
     database.write_bytes(database.read_bytes().replace(b"the agreed value", b"a diverged value"))
 
-    archive_tail.archive_tail(kept, site.folder / "keeper.json")
+    last_writes.archive_replaced(kept, site.folder / "keeper.json")
 
     assert last_restorable(site) == archived
 

@@ -14,7 +14,9 @@ from backup.remote.selection import Choice
 from backup.remote.settings import RemoteSettings
 from cluster.model.view import Unit
 from hook.backups import manager as backup_manager
+from hook.backups import related_remote
 from hook.backups.manager import BackupProblem, Backups
+from hook.context.settings import Settings
 from keeper import systemd_unit
 from keeper.fencing import KNOWN_PEERS_FILE
 from support import fake_unit, state_files
@@ -59,6 +61,7 @@ def unit(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> FakeUnit:
     made = FakeUnit(tmp_path)
     monkeypatch.setattr(KNOWN_PEERS_FILE, "path", tmp_path / "fence.json")
     monkeypatch.setattr(backup_manager.CHECKED, "path", tmp_path / "checked")
+    monkeypatch.setattr(related_remote.FILE, "path", tmp_path / "related")
     monkeypatch.setattr(systemd_unit, "ensure", made.ensure)
     state_files.redirect(monkeypatch, tmp_path, keeper_files.REMOTE)
     monkeypatch.setattr(keeper_status.FILE, "path", tmp_path / "status.json")
@@ -145,3 +148,14 @@ def test_bandwidth_change_reaches_the_keeper(unit, works):
     limited = replace(works.settings, bandwidth="512K")
     assert unit.configure(Choice(selection.RemoteState.READY, limited)) is None
     assert unit.remote == limited
+
+
+@pytest.mark.parametrize("option", ["", "disk:backups"])
+def test_only_the_remote_of_a_relation_outlasts_its_removal(unit, local, option):
+    unit.node.state.settings = Settings(backup_remote=option)
+    unit.configure(Choice(selection.RemoteState.READY, local.settings))
+    unit.node.state.settings = Settings()
+    unit.configure(selection.OFF)
+    target = related_remote.read_just_removed()
+    assert unit.remote is None
+    assert (target and target.settings) == (None if option else local.settings)

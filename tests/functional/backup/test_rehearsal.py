@@ -17,7 +17,7 @@ from backup.continuity.assessment import Stored, assess
 from backup.remote import selection
 from backup.restore import fetch
 from cluster.model.generation import Generation, Source
-from hook.backups import manager
+from hook.backups import manager, related_remote
 from hook.backups.sources import RestoreSources
 from hook.context.settings import Settings
 from keeper import systemd_unit
@@ -47,6 +47,7 @@ def configured(tmp_path, monkeypatch) -> list[keeper_files.Config]:
     configs: list[keeper_files.Config] = []
     monkeypatch.setattr(KNOWN_PEERS_FILE, "path", tmp_path / "fence.json")
     monkeypatch.setattr(manager.CHECKED, "path", tmp_path / "checked")
+    monkeypatch.setattr(related_remote.FILE, "path", tmp_path / "related")
     monkeypatch.setattr(keeper_status.FILE, "path", tmp_path / "status.json")
     monkeypatch.setattr(systemd_unit, "ensure", lambda _, config, *__: configs.append(config))
     return configs

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any
 from msgspec import structs
 
 import errors
-from backup import verify
+from backup import create, verify
 from backup.catalog import manifest as backup_manifest
 from backup.catalog.manifest import Manifest
 from backup.comparison import BackupComparison
@@ -87,8 +87,6 @@ class Client:
 
     def revision(self, *_: object) -> int:
         return self._cluster.head.revision
-
-    applied_revision = revision
 
     def has_revision(self, revision: int) -> bool:
         return self._cluster.compacted <= revision <= self.revision()
@@ -299,6 +297,15 @@ def create_backup(_: object, __: object, catalog: Catalog, *___: object, **given
             world.known_damaged.add(manifest.id)
     manifest = structs.replace(manifest, on_demand=given.get("on_demand", False))
     return catalog.publish(manifest, content, None, comparison.finish)
+
+
+def read_stopped(_: pathlib.Path) -> create.StoppedMember:
+    cluster = CLIENT._cluster
+    return create.StoppedMember(cluster.id, cluster.head.revision, cluster.auth)
+
+
+def back_up_stopped(_: object, __: object, catalog: Catalog, *___: object) -> Manifest:
+    return create_backup(None, None, catalog, comparison_wait=0.0)
 
 
 def majority_hash(_: object, cluster_id: int, revision: int) -> HashKV | None:

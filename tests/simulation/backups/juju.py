@@ -13,7 +13,7 @@ import errors
 from backup import keeper_files
 from backup.local.catalog import LocalCatalog
 from backup.pitr.archive import DamagedError
-from backup.remote import selection
+from backup.remote import rclone, selection
 from backup.remote.error_map import RemoteError
 from backup.restore import fetch
 from cluster.analysis import revision_bump
@@ -22,7 +22,7 @@ from cluster.model.generation import RemoteBackup
 from cluster.model.mode import Mode, Stage
 from commands.framework.action_base import ActionError
 from commands.recovery import restore_source
-from hook.backups import damage_reports, last_backup
+from hook.backups import damage_reports, last_writes
 from hook.backups.manager import Backups
 from hook.backups.sources import RestoreSources
 from hook.context.settings import Settings
@@ -200,4 +200,8 @@ def recover() -> tuple[Source, Snapshot] | None:
 
 
 def take_last_backup() -> None:
-    last_backup.take(build_backups(), 60.0, verify=False)
+    """Make one attempt to save the last writes, as the last unit's removal does."""
+    config = keeper_files.CONFIG.read()
+    if config and (target := last_writes.find_target(config)):
+        with contextlib.suppress(*REFUSALS):
+            last_writes.save(config, rclone.Remote(target.settings), archives=False)

@@ -32,6 +32,7 @@ from backup.remote.settings import RemoteSettings
 from backup.restore import client_keys
 from commands.recovery import source_checks
 from etcd.changelog import auth, replay, segment
+from etcd.datadir.root import DataRoot
 from etcd.offline import snapshot
 from etcd.release import install
 from etcd.server import service
@@ -160,6 +161,9 @@ def installed() -> Generator[pathlib.Path]:
         (worker.Cluster, "client", lambda _: etcd.CLIENT),
         (worker.Cluster, "majority_hash", etcd.majority_hash),
         (create, "create_backup", etcd.create_backup),
+        (create, "read_stopped", etcd.read_stopped),
+        (create, "back_up_stopped", etcd.back_up_stopped),
+        (DataRoot, "stamp", lambda _: etcd.HOST.etcd.read_stamp(CLOCK.world.machine.config)),
         (verify, "verify_snapshot", etcd.verify_snapshot),
         (snapshot, "revision", lambda path: etcd.read(path).state.revision),
         (source_checks, "check_unit_is_up", _nothing),

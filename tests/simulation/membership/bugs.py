@@ -344,7 +344,6 @@ _ROTATIONS = ("rotate", "rotate", "add", "silence", "heal", "leader", "wait", "w
 
 FOCUS = {
     "recovers from data that was replaced by hand": check.BY_HAND,
-    "takes no last backup": ("remove",),
     "recovers the data that a restore replaced": check.TOTAL_LOSS,
     "drops a CA whose certificates are in use": _ROTATIONS,
     "presents certificates before all trust them": _ROTATIONS,
@@ -616,7 +615,6 @@ BUGS: dict[str, tuple[Callable[[], Any], Any]] = {
         lambda: _patch(rotation.pending_units, _pending_among_reported),
         planner.plan,
     ),
-    "takes no last backup": (lambda: _without(leave.take_last_backup), planner.plan),
     "never promotes": (lambda: _without(join.promote), planner.plan),
     "never removes orphaned members": (
         lambda: _without(leave.remove_orphaned_member),

@@ -20,7 +20,6 @@ import contextlib
 import dataclasses
 import functools
 import itertools
-import math
 import random
 import zlib
 from typing import TYPE_CHECKING, Any
@@ -42,7 +41,6 @@ from cluster.analysis.unit_report import LocalFacts
 from cluster.leadership import Leadership
 from cluster.model import (
     generation,
-    mode,
     overlap,
     rotation_record,
     steps,
@@ -72,7 +70,7 @@ from cluster.model.view import (
     View,
 )
 from cluster.plan import Plan
-from cluster.rules import alarms, leave
+from cluster.rules import alarms
 from cluster.status import narration
 from support.any_record import replace
 
@@ -301,7 +299,6 @@ class Machine:
     authorities: dict[str, Authority] = _new(dict)  # the CA records that it last applied
     hold: bool = False  # on restored data, etcd starts with clients blocked until `EndHold`
     interrupted: bool = False  # its next first start is killed
-    tried_last_backup: bool = False
     held: bool = False  # its running etcd still blocks clients in that way
 
     def may_begin(self, record: Generation) -> bool:
@@ -534,12 +531,12 @@ class World:
         if index % BACKUP_EVERY == 0 and record and record.token == data.token:
             self.back_up(revision, record)
 
-    def back_up(self, revision: int, record: Generation, verified: bool = True) -> None:
+    def back_up(self, revision: int, record: Generation) -> None:
         """Take a backup, whose manifest records the highest known revision."""
         if record.confirmed:
             known = max(revision_bump.highest_known(record), revision, self.known())
             self.backup = LocalFile(path=f"b{revision}", revision=revision, first_revision=known)
-            self.backups.insert(0, Backup(revision, record.token, 1.0 if verified else None))
+            self.backups.insert(0, Backup(revision, record.token, 1.0))
 
     def newest_backup(self, hook: Hook) -> SourceDetail:
         """Return the source of an automatic recovery, as the charm chooses it."""
@@ -1405,26 +1402,7 @@ class World:
             raise Violation("discarded the committed generation's data")
         machine.prepared.pop(step.token, None)
 
-    def do_TakeLastBackup(self, machine: Machine, hook: Hook, step: steps.TakeLastBackup) -> None:
-        """Back up if there is quorum. Sometimes the remote hangs until the time limit."""
-        data, record = machine.current, hook.generation
-        if data and self.flaky and data.index % 4 == 0:
-            self.now += step.seconds
-        elif data and record and self.quorum(machine, data.token):
-            self.back_up(data.revision, record, verified=self.policy.recover_total_loss)
-        machine.since[step.TIMER], machine.tried_last_backup = -math.inf, True
-
-    def check_last_backup(self, machine: Machine, view: View) -> None:
-        """Check that no member of a cluster that ends for good stops before it tries a backup."""
-        ends = view.mode.stage is mode.Stage.OWN_CLUSTER and not queries.alive_units(view)
-        serves = view.etcd.service is RUNNING and not view.disk.blocks_clients
-        late = view.elapsed(steps.TakeLastBackup.TIMER) >= leave.LAST_BACKUP_WAIT
-        excused = machine.tried_last_backup or late
-        if ends and serves and queries.has_own_data(view) and not excused:
-            raise Violation(f"{machine.name} stops for good without a last backup")
-
     def do_Stop(self, machine: Machine, hook: Hook, step: steps.Stop) -> None:
-        self.check_last_backup(machine, hook.view)
         machine.running = machine.failed = machine.enabled = False
 
     def do_SetAside(self, machine: Machine, hook: Hook, step: steps.SetAside) -> None:

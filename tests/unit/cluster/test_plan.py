@@ -26,7 +26,7 @@ from cluster.model.view import (
     Unit,
     View,
 )
-from cluster.rules import bootstrap, leave
+from cluster.rules import bootstrap
 from support.any_record import replace
 from unit.cluster.views import (
     RUNNING,
@@ -717,30 +717,9 @@ class TestLeaving:
     def all_leaving(self, **changes) -> View:
         return changed(changed(self.leaving(**changes), 1, alive=False), 2, alive=False)
 
-    def test_last_units_back_up_within_a_time_limit(self) -> None:
-        timer, limit = steps.TakeLastBackup.TIMER, leave.LAST_BACKUP_WAIT
-        v = self.all_leaving()
-        assert planner.plan(v).steps == (steps.TakeLastBackup(limit),)
-        assert timer in planner.plan(v).timers
-        after_killed_hook = replace(v, timers=((timer, v.now - 100),))
-        assert planner.plan(after_killed_hook).steps == (steps.TakeLastBackup(limit - 100),)
-        paused = replace(v, policy=Policy(paused=True))
-        assert do(paused) == ["TakeLastBackup"]
-
-    def test_last_backup_is_not_taken_while_a_unit_stays(self) -> None:
-        plan = planner.plan(changed(self.leaving(), 1, alive=False))
-        assert steps.TakeLastBackup.TIMER not in plan.timers
-        assert not any(isinstance(step, steps.TakeLastBackup) for step in plan.steps)
-
-    def test_last_backup_is_not_taken_of_data_that_clients_never_saw(self) -> None:
-        v = self.all_leaving()
-        for change in ({"blocks_clients": True}, {"token": "earlier"}):
-            disk = replace(v.disk, **change)
-            assert leave.take_last_backup(replace(v, disk=disk)) is None
-
     def test_last_units_stop_and_keep_data(self) -> None:
         for listed in (silent(), etcd(0, 0), etcd(0, 0, 1, member(2, healthy=False))):
-            v = self.all_leaving(etcd=listed, timers=((steps.TakeLastBackup.TIMER, -1e6),))
+            v = self.all_leaving(etcd=listed)
             assert planner.plan(v).steps == (steps.Stop(last=True),)
         v = replace(v, etcd=silent(STOPPED))
         assert planner.plan(v).steps == ()
