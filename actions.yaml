@@ -5,10 +5,17 @@
 health:
   description: Report whether the cluster and its backups are healthy.
   x-help: |
-    Report the members, raft state, latency, alarms, database size, memory, certificate expiry,
-    backup age, etcd versions and recent repairs. The result summary is for people. For scripts,
-    reason names the cause of the unit's status, advisories lists what needs attention, and role,
-    operations and paused give the mode.
+    The first result, abstract, says whether the cluster is healthy, which writes would be lost with
+    its machines, and which restores and repairs were recent. summary has the members, alarms,
+    database size, memory, certificate expiry and etcd versions, and backups describes the backups.
+    For scripts, healthy is true or false, reason names the cause of the unit's status, advisories
+    lists what needs attention, and role, operations and paused give the mode.
+  params:
+    format:
+      type: string
+      x-choices: [table, json]
+      default: table
+      description: Use json to get summary as JSON, with every figure, such as each member's latency.
   additionalProperties: false
 
 check-machine:

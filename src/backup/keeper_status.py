@@ -10,6 +10,7 @@ from backup import schedule
 from backup.catalog import listing
 from machine import codec, state_file
 from machine.state_file import Durability, StateFile
+from values import plurals
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -193,18 +194,15 @@ class Status(msgspec.Struct, frozen=True):
             return f"Expired backups cannot be deleted: {self.delete_error}"
         return "" if catching_up else archive_problem
 
-    def summary(self, now: float, archived_until: float = 0.0) -> str:
-        """Return the summary of backups for `health`.
-
-        `archived_until` is the Unix time up to which the archive has every write, if it is known.
-        """
+    def summary(self, now: float) -> str:
+        """Return the lines on backups for `health`. `backup.exposure` says what can be lost."""
         if self.role == "off":
             return "Backups are off"
         if self.write_denial:
             return f"Backups are not taken: {self.write_denial}"
         referral = ""  # Only the elected unit knows the errors of backups and of the archive.
         if self.role == "candidate" and self.elected_member:
-            referral = f"; {self.elected_member} takes the backups. Run health there for details"
+            referral = f"\n{self.elected_member} takes the backups. Run health there for details"
         if not self.newest and referral:
             return f"This unit has not seen a backup on the remote yet{referral}"
         if not self.newest:
@@ -212,30 +210,22 @@ class Status(msgspec.Struct, frozen=True):
         text = f"Newest backup {_age(now, self.newest_at)} old"
         lag = self.revision - self.newest_revision
         if self.revision and lag >= 0 and self.role != "blind":  # otherwise `revision` is stale
-            text += f", {lag} revisions behind" if lag else ", no writes since"
+            text += f", {plurals.count(lag, 'revision')} behind" if lag else ", no writes since"
         verified = f"{_age(now, self.verified_at)} old" if self.verified_id else "none"
         text += f"; newest verified backup: {verified}"
         if self.uncompared:
             text += " (only restored, not compared with the cluster)"
-        risk = self._describe_risk(now, archived_until)
-        return "; ".join([text, risk, *self._remarks(now)]) + referral
-
-    def _describe_risk(self, now: float, archived_until: float) -> str:
-        """Say which writes can be lost. The schedule limits that only while backups succeed."""
-        if self.verification_error:
-            return f"the newest backup failed verification: {self.verification_error}"
-        if archived_until > self.covered_at(now) and not self.error:
-            return f"the archive has every write up to {_age(now, archived_until)} ago"
-        if self.error or self._is_late(now):
-            why = self.error or "the next backup is late"
-            return f"every write since the newest backup can be lost: {why}"
-        return f"at most {listing.format_duration(self.worst_case)} of writes can be lost"
+        return "\n".join([text, *self._remarks(now)]) + referral
 
     def _is_late(self, now: float) -> bool:
         return now - self.covered_at(now) > 2 * self.interval + max(2 * self.newest_seconds, 60.0)
 
     def _remarks(self, now: float) -> Iterator[str]:
         """Yield further warnings for `summary`."""
+        if self.verification_error:
+            yield f"the newest backup failed verification: {self.verification_error}"
+        if self.error or self._is_late(now):
+            yield f"the next backup is delayed: {self.error or 'the cause is unknown'}"
         if self.listed_at and now - self.listed_at > _OUTDATED:
             yield f"this unit last listed the remote {_age(now, self.listed_at)} ago"
         if self.emptied_at and now - self.emptied_at < _EMPTIED_REPORTED:
@@ -257,8 +247,8 @@ class Status(msgspec.Struct, frozen=True):
                 "the storage service has either locked them or denied permission to delete them"
             )
             yield (
-                f"{self.overdue} backups are older than backup-retention allows, but have not "
-                f"been deleted: {why}"
+                f"the remote still has {plurals.count(self.overdue, 'backup')} older than "
+                f"backup-retention allows: {why}"
             )
         if self.copy_error:
             newest = f"{_age(now, self.copied_at)} old" if self.copied_at else "none"
@@ -268,8 +258,8 @@ class Status(msgspec.Struct, frozen=True):
             )
         if self.unsigned:
             yield (
-                f"{self.unsigned} of {self.count} backups are not signed by this application, "
-                "so recover-total-loss does not use them"
+                f"backups that are not signed by this application: {self.unsigned} of "
+                f"{self.count}. recover-total-loss does not use them"
             )
         if self.forged_value and now - self.forged_at < _TAKEOVER_REPORTED:
             ago = _age(now, self.forged_at)

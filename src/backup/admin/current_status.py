@@ -44,8 +44,11 @@ class CurrentStatus(msgspec.Struct, frozen=True):
 
 
 def read(config: Config, status: Status, cluster_id: int, *, with_archive: bool) -> CurrentStatus:
-    """List the remote, unless the keeper already reports that backups are stopped or failing."""
-    if config.off or not cluster_id or status.role == "off" or status.error or status.write_denial:
+    """List the remote, unless the keeper already reports that backups are stopped.
+
+    An error of the keeper is no reason to skip that: an outage is when the archive matters most.
+    """
+    if config.off or not cluster_id or status.role == "off" or status.write_denial:
         return CurrentStatus(status)
     with_archive = with_archive and bool(config.archive_interval)
     readings: list[Assessment] = []
@@ -59,7 +62,7 @@ def read(config: Config, status: Status, cluster_id: int, *, with_archive: bool)
     task.start(collect)
     task.wait(_TIMEOUT)
     if not readings:
-        return CurrentStatus(status)
+        return CurrentStatus(status, archive_note=_UNLISTED if with_archive else "")
     task.wait(_ARCHIVE_TIMEOUT)
     found = readings[-1]
     plan = found.plan_newest()

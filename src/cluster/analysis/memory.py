@@ -15,6 +15,7 @@ from values import juju_run
 _GIB = 1 << 30
 _PER_DATABASE_BYTE = 1.2  # the file's pages, and etcd's index of the keys
 _RESERVE = 1.5 * _GIB  # for the keeper and the temporary etcd of a verification
+_USABLE = 0.93  # the share of a machine's nominal memory that its kernel reports, at least
 
 
 class Memory(NamedTuple):
@@ -38,16 +39,20 @@ class Memory(NamedTuple):
         return int(max(min(available / _PER_DATABASE_BYTE, available - heap), available / 4))
 
     def describe(self) -> str:
-        """Return both sizes, such as `2,048 MiB of memory for a database file of 12 MiB`."""
+        """Return the memory, and the size of the database file if it does not fit.
+
+        etcd extends the file in advance, so a small file is much larger than etcd reports.
+        """
+        text = f"{self.total >> 20:,} MiB of memory"
         database = math.ceil(self.database / (1 << 20))
-        return f"{self.total >> 20:,} MiB of memory for a database file of {database:,} MiB"
+        return f"{text} for a database file of {database:,} MiB" if self.is_short else text
 
 
 def describe_shortage(memory: Memory, unit: str) -> Advisory:
     """Return the advisory on too little memory. Its message is "" if there is enough."""
     if not memory.is_short:
         return Advisory(Topic.LOW_MEMORY, "")
-    needed = math.ceil((memory.database * _PER_DATABASE_BYTE + _RESERVE) / _GIB)
+    needed = math.ceil((memory.database * _PER_DATABASE_BYTE + _RESERVE) / _USABLE / _GIB)
     return Advisory(
         Topic.LOW_MEMORY,
         f"only {memory.describe()}. Give the machine {needed} GiB",

@@ -11,16 +11,18 @@ if TYPE_CHECKING:
 
 KEPT_PER_KIND = 6
 """How many records of each kind are kept, so that frequent repairs do not push out rare ones."""
+REQUESTED = "restore"
+"""The kind of a restore or a recovery that an operator asked for."""
 
 
 class Repair(msgspec.Struct, frozen=True, order=True):
-    """Something that the charm repaired without being asked.
+    """Something that the charm repaired without being asked, or a completed restore.
 
     Attributes:
         at: when the repair was made, as a Unix time.
         kind: `data`, `recovery`, `authentication`, `rollback`, `restart`, `member`, `alarm`,
-            `nospace`, `history`, `options` or `release`. This is not an enum, because a later
-            charm revision may add kinds.
+            `nospace`, `history`, `options`, `release` or `REQUESTED`. This is not an enum,
+            because a later charm revision may add kinds.
         summary: what the charm did, in lower case.
         cause: why, or "" if the summary says so.
     """

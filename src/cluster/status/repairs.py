@@ -6,8 +6,15 @@ from typing import TYPE_CHECKING
 
 from cluster.analysis import queries, wording
 from cluster.model import steps, takeover_record
-from cluster.model.generation import Generation, RemoteBackup, Source, Survivor
-from cluster.model.repair import Repair, replacement_summary
+from cluster.model.generation import (
+    Generation,
+    LocalFile,
+    RemoteBackup,
+    Source,
+    Survivor,
+    UnitSnapshot,
+)
+from cluster.model.repair import REQUESTED, Repair, replacement_summary
 from cluster.model.upgrade_record import UpgradePhase, version_of
 from cluster.model.view import View
 
@@ -75,7 +82,7 @@ def _describe_removal(view: View, member_id: int) -> tuple[str, str, str] | None
 
 
 def _describe_commit(old: Generation, new: Generation) -> tuple[str, str, str] | None:
-    """Describe a rollback or a second bootstrap when it begins, and a recovery when it ends."""
+    """Describe a rollback or a second bootstrap when it begins, and a restore when it ends."""
     detail = new.detail
     if not new.confirmed:
         if new.source is Source.PREVIOUS:
@@ -87,6 +94,11 @@ def _describe_commit(old: Generation, new: Generation) -> tuple[str, str, str] |
         return "recovery", summary, "the old members could not form a quorum"
     elif isinstance(detail, RemoteBackup) and detail.automatic:
         return "recovery", f"recovered the cluster from backup {detail.id}", "no unit had data"
+    elif isinstance(detail, Survivor):
+        return REQUESTED, f"recovered the cluster from the data of {detail.unit}", ""
+    elif isinstance(detail, (RemoteBackup, LocalFile)):
+        origin = detail.id if isinstance(detail, (RemoteBackup, UnitSnapshot)) else detail.path
+        return REQUESTED, f"restored revision {detail.revision}, based on {origin}", ""
     return None
 
 

@@ -1,8 +1,12 @@
-"""The `health` action: the verdict, what to do, the advisories, and then the facts."""
+"""The `health` action: the verdict, what can be lost, recent events, and then the details.
+
+Juju prints results in alphabetical order, so the first three go into the result `abstract`.
+"""
 
 from __future__ import annotations
 
 import contextlib
+import math
 import pathlib
 import time
 from typing import TYPE_CHECKING
@@ -10,13 +14,13 @@ from typing import TYPE_CHECKING
 from msgspec import structs
 
 import errors
-from backup import archiver_status, keeper_files, keeper_status
+from backup import archiver_status, exposure, keeper_files, keeper_status
 from backup.admin import current_status
 from backup.admin.current_status import CurrentStatus
 from backup.catalog import listing, manifest
 from backup.local.store import LocalStore
 from backup.standby import status as standby_status
-from cluster.model import advisory, generation, upgrade_record, versions
+from cluster.model import advisory, generation, repair, upgrade_record, versions
 from cluster.model.advisory import Advisory, Topic
 from cluster.model.mode import Stage
 from cluster.status import repairs
@@ -30,18 +34,22 @@ from hook import advisories, unit_status
 from hook.context import repair_log
 from hook.standby import unit as standby_unit
 from tls import certificate
-from values import juju_run
+from values import durations, juju_run
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
+    from collections.abc import Iterator, Mapping, Sequence
 
+    from cluster.model.repair import Repair
     from commands.framework.host import Host
     from etcd.admin.health import Health
     from etcd.client.api import Client
     from hook.unit_status import UnitStatus
 
 _ORDINARY = {"role": "own-cluster", "operations": "none", "repairs": "none"}
-"""The results that the summary leaves out."""
+"""The results that the text leaves out."""
+_DETAILS = ("healthy", "consistency", "version")
+"""The details that an action returns as results of their own. `format=json` has all of them."""
+_RECENT_DAYS = 7
 _NO_REMOTE = "No remote is configured"
 
 
@@ -85,8 +93,10 @@ def _check_cluster(host: Host, mode_keys: Mapping[str, str], now: float) -> Comm
             client, host.config.quota, days, config.free_bytes if config else None
         )
         overdue = describe_overdue_checks(client, found, host.config.member, now)
-    extra = {**mode_keys, **_describe_backups(config, found.cluster_id or 0)}
-    extra["repairs"] = repairs.to_text(repair_log.read())
+    at_risk, backups = _check_backups(config, found.cluster_id or _read_cluster_id(host))
+    events = repair_log.read()
+    extra = {**mode_keys, **backups}
+    extra["repairs"] = repairs.to_text(each for each in events if each.kind != repair.REQUESTED)
     if overdue:
         extra["data-check"] = overdue
     remedy = describe_upgrade(found.version, host.application)
@@ -96,9 +106,32 @@ def _check_cluster(host: Host, mode_keys: Mapping[str, str], now: float) -> Comm
     advice = [each for each in saved.advisories if each.topic is not Topic.OUTDATED]
     advice += [Advisory(Topic.OUTDATED, found.version_advice), *advisories.check_machine(unit)]
     verdict, *facts = found.to_text().split("\n")
-    keys = {**found.to_results(), **extra, "reason": found.reason(keeper_files.REASON.read())}
     head = [verdict, *_list_next_steps(found, saved, unit)]
-    return _to_result(head, advice, [*facts, *_describe_extra(extra)], keys, ok=found.healthy)
+    head += [f"at risk if every machine is lost: {at_risk}", *_list_recent(events, now)]
+    if not host.in_action:  # An action has these as results of their own.
+        facts += _describe_extra(extra)
+    details = found.to_results()
+    keys = {key: details[key] for key in _DETAILS} | extra
+    keys["reason"] = found.reason(keeper_files.REASON.read())
+    result = _to_result(host, head, advice, facts, keys, ok=found.healthy)
+    return structs.replace(result, data=details | result.data)
+
+
+def _read_cluster_id(host: Host) -> int:
+    """Return the cluster ID of this unit's data, or 0. This works while no member responds."""
+    with contextlib.suppress(errors.Error, OSError):
+        if stamp := host.root.stamp():
+            return stamp.cluster_id or 0
+    return 0
+
+
+def _list_recent(events: Sequence[Repair], now: float) -> list[str]:
+    """Return a line for the newest recent event of each kind. `events` are newest first."""
+    lines: dict[str, str] = {}
+    for each in events:
+        if (age := max(now - each.at, 0.0)) < _RECENT_DAYS * durations.DAY:
+            lines.setdefault(each.kind, f"{listing.format_duration(age)} ago: {each.summary}")
+    return [*lines.values()] or [f"no restore or repair recorded in the last {_RECENT_DAYS} days"]
 
 
 def _report_without_cluster(
@@ -107,34 +140,61 @@ def _report_without_cluster(
     """Return the report of a unit that has no cluster to check, such as a standby."""
     unit = generation.unit_name(host.config.member)
     advice = [*unit_status.FILE.read().advisories, *advisories.check_machine(unit)]
-    return _to_result([verdict], advice, [], keys, ok=ok)
+    return _to_result(host, [verdict], advice, [], keys, ok=ok)
 
 
 def _to_result(
-    head: list[str], advice: list[Advisory], facts: list[str], keys: Mapping[str, str], *, ok: bool
+    host: Host,
+    head: list[str],
+    advice: list[Advisory],
+    facts: list[str],
+    keys: Mapping[str, str],
+    *,
+    ok: bool,
 ) -> CommandResult:
+    """Return the report. `head` is the abstract, whose first line is the verdict."""
     lines = [each.full_text for each in advisory.rank(advice)]
-    text = "\n".join([*head, *(f"attention: {line}" for line in lines), *facts])
-    data = {**keys, "advisories": "\n".join(lines)} if lines else dict(keys)
-    return CommandResult(text, data, {**data, "summary": text}, ok=ok)
+    start = head[:1] if host.in_action else head
+    text = "\n".join([*start, *(f"attention: {line}" for line in lines), *facts])
+    data = {"abstract": "\n".join(head), **keys}
+    if lines:
+        data["advisories"] = "\n".join(lines)
+    return CommandResult(text, data, data, "summary", ok=ok)
 
 
-def _describe_backups(config: keeper_files.Config | None, cluster_id: int) -> dict[str, str]:
+def _check_backups(
+    config: keeper_files.Config | None, cluster_id: int
+) -> tuple[str, dict[str, str]]:
+    """Return which writes can be lost, and the results that describe the backups."""
     current = CurrentStatus(keeper_status.FILE.read())
     if config:
-        elsewhere = not archiver_status.FILE.read().is_active(time.time())
-        current = current_status.read(config, current.status, cluster_id, with_archive=elsewhere)
+        unknown = not archiver_status.FILE.read().stored_until(time.time())
+        current = current_status.read(config, current.status, cluster_id, with_archive=unknown)
     status = current.status
+    archiver = archiver_status.FILE.read()
     now = time.time()
-    text = keeper_files.unresponsive_message(now) or status.summary(now, current.archived_until)
+    text = keeper_files.unresponsive_message(now) or status.summary(now)
     local = describe_local_snapshots(config, status, now) if config else ""
     if config and local and config.off:
         text = "Scheduled backups to the remote are off" if config.remote else _NO_REMOTE
-    archived = archiver_status.FILE.read().summary(now, status) or current.archive_note
-    found = {"backups": "; ".join(filter(None, (text, archived)))}
+    archived = archiver.summary(now, status) or current.archive_note
+    found = {"backups": "\n".join(filter(None, (text, archived)))}
     if config and (remote := _describe_remotes(config)):
         found["remote"] = remote
-    return found | ({"local-snapshots": local} if local else {})
+    if local:
+        found["local-snapshots"] = local
+    seconds = exposure.seconds_at_risk(status, archiver, now, current.archived_until)
+    return _describe_risk(config, seconds), found
+
+
+def _describe_risk(config: keeper_files.Config | None, seconds: float) -> str:
+    if config is None or not config.remote:
+        return "all data, because there is no remote for backups"
+    if config.off:
+        return "all writes since the last create-backup, because scheduled backups are off"
+    if math.isinf(seconds):
+        return "all writes since the cluster was created or restored, because no backup has them"
+    return f"at most the last {listing.format_duration(math.ceil(seconds))} of writes"
 
 
 def _describe_remotes(config: keeper_files.Config) -> str:

@@ -18,6 +18,7 @@ from etcd.client import responses
 from etcd.client.api import Client
 from etcd.client.comparison import Comparison
 from etcd.faults import consistency, fault_reports, stall
+from values import plurals
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
@@ -236,7 +237,8 @@ class Health(msgspec.Struct, frozen=True):
         if expired or not days:
             return expired
         name = min(days, key=days.__getitem__)
-        return [f"next to expire: the {_describe_certificate(name)}, in {days[name]} days"]
+        left = plurals.count(days[name], "day")
+        return [f"next to expire: the {_describe_certificate(name)}, in {left}"]
 
     def to_text(self) -> str:
         """Return the report as text, with the verdict in the first line."""
@@ -250,8 +252,8 @@ class Health(msgspec.Struct, frozen=True):
         ]
         learners = len(self.members) - len(voters)
         lines.append(
-            f"{len(voters)} voters"
-            + (f", {learners} learners" if learners else "")
+            plurals.count(len(voters), "voter")
+            + (f", {plurals.count(learners, 'learner')}" if learners else "")
             + f", leader {self.member_name(self.leader)}, raft term {self.raft_term}, "
             f"raft index {self.raft_index}"
         )
@@ -269,7 +271,7 @@ class Health(msgspec.Struct, frozen=True):
         return "\n".join(lines)
 
     def to_results(self) -> dict[str, str]:
-        """Return the report as action results: lower-case keys with dashes and dots."""
+        """Return the report for scripts, with lower-case keys that have dashes and dots."""
         found = {
             "healthy": str(self.healthy).lower(),
             "cluster-id": "" if self.cluster_id is None else f"{self.cluster_id:x}",

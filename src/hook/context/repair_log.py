@@ -40,7 +40,7 @@ _CODEC = codec.Codec(_Log, {"at": codec.Form(maximum=1e11), "summary": _TEXT, "c
 FILE = StateFile(
     state_file.CHARM_DIR / "repairs.json",
     state_file.record(_CODEC),
-    about="The recent automatic repairs of the whole cluster, which `health` shows.",
+    about="The recent repairs and restores of the whole cluster, which `health` shows.",
     if_lost="The next full reconcile rebuilds it from the units' databags.",
     default=_Log(),
     mode=0o600,
@@ -56,7 +56,9 @@ def read() -> tuple[Repair, ...]:
 def update(node: Node, *new: Repair) -> tuple[Repair, ...]:
     """Add `new` and the other units' records to the log, and return the log, newest first."""
     for each in new:
-        log.warning("Automatic repair: %s. Cause: %s", each.summary, each.cause or "not recorded")
+        if each.kind != repair.REQUESTED:
+            cause = each.cause or "not recorded"
+            log.warning("Automatic repair: %s. Cause: %s", each.summary, cause)
     known = read()
     # Decode the new records first, so that they equal the copies that other units send back.
     new = _CODEC.read_json(_CODEC.to_json(_Log(new))).repairs

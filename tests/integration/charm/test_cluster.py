@@ -86,8 +86,7 @@ def test_client_certificate_rejected_as_peer(cluster: Cluster):
 
 def test_health_reports_members_and_summary(cluster: Cluster):
     results = cluster.run("health").results
-    assert results["members"] == str(UNITS) or len(results["members"]) == UNITS
-    assert "summary" in results
+    assert f"{UNITS} voters" in results["summary"]
     print(json.dumps(results, indent=1))
 
 
@@ -176,8 +175,9 @@ def test_certificate_list_matches_openssl(
     assert {server["issuer"], client["issuer"]} <= signs
     table = cluster.run("certificates", unit).results["certificates"]
     assert "EXPIRES" in table and table == cluster.shell(unit, "etcd-admin certificates").strip()
-    days = cluster.run("health", unit).results["certificate-days"]
-    assert int(days["peer-authority"]) > 3600 and int(days["peer"]) < 366
+    details = json.loads(cluster.run("health", unit, format="json").results["summary"])
+    assert int(details["certificate-days.peer-authority"]) > 3600
+    assert int(details["certificate-days.peer"]) < 366
 
 
 def test_etcd_admin_and_actions_give_the_same_results(cluster: Cluster):
@@ -188,8 +188,6 @@ def test_etcd_admin_and_actions_give_the_same_results(cluster: Cluster):
     ours = cluster.run("health", unit).results
     twin = json.loads(cluster.shell(unit, "etcd-admin health -o json"))
     assert twin["reason"] == ours["reason"] == "healthy"
-    for name, days in ours["certificate-days"].items():
-        assert twin[f"certificate-days.{name}"] == days
     assert twin["backups"] == ours["backups"]
     assert "no active alarm" in cluster.shell(unit, "etcd-admin alarm list")
     assert "IS LEARNER" in cluster.run("member-list").results["members"]

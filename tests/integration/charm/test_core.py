@@ -87,6 +87,9 @@ def test_restore_brings_back_snapshot_data(cluster: Cluster, tmp_path: pathlib.P
     assert cluster.get("late") == ""
     assert cluster.status(leader)["header"]["revision"] > before["revision"]
     assert len(cluster.hashes()) == 1
+    health = cluster.run("health").results
+    assert f"ago: restored revision {results['snapshot']['revision']}," in health["abstract"]
+    assert "an etcd client wrote" not in health["backups"]
 
 
 def test_adding_and_removing_a_unit_loses_no_write(cluster: Cluster, tmp_path: pathlib.Path):

@@ -79,8 +79,8 @@ def test_reverted_cluster_leaves_its_backups_alone_until_restored(cluster):
     write(cluster, "/fork/", 2 * KEYS)  # The cluster's revision passes that of the archive.
     cluster.shell(unit, "systemctl restart etcd-keeper")
     assert "went back in time" in cluster.refusal("create-backup")
-    health = cluster.run("health").results["backups"]
-    assert "went back in time" in health and "at most" not in health
+    health = cluster.run("health").results
+    assert "went back in time" in health["backups"] and "at most" not in health["abstract"]
 
     restore = preview_restore(cluster, message)
     assert count_keys(cluster, "/fork/") == 2 * KEYS

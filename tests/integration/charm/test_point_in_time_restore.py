@@ -99,7 +99,7 @@ def test_restore_by_time_undoes_a_delete(cluster: Cluster, tmp_path: pathlib.Pat
     assert changes["story/ending"]["what"] == "delete"
     assert int(changes["story/ending"]["revision"]) <= deleted
     output = restore(cluster, "second", time=moment)
-    assert moment in output and "later revisions" in output
+    assert moment in output and "later revision" in output
 
     # Changes after the restore are archived too, and the old timeline can still be restored.
     cluster.put("story/ending", "third")

@@ -104,7 +104,7 @@ def test_recovery_retries_after_full_disk(cluster: Cluster, tmp_path: pathlib.Pa
         cluster.remove_dead(*dead)  # The hooks for the departures must run on the full disk.
         words = cluster.says(survivor, "recovery was cancelled and changed nothing", timeout=400)
         assert "the disk is full" in words
-        diagnosis = cluster.run("health", survivor).results["summary"]
+        diagnosis = cluster.run("health", survivor).results["abstract"]
         assert "the disk is full" in diagnosis
         suggested_actions = set(re.findall(r"juju run \S+ ([\w-]+)", f"{words} {diagnosis}"))
         # Freeing space is enough, and a restore would lose writes.

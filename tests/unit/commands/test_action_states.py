@@ -271,11 +271,11 @@ def test_etcd_admin_and_action_return_the_same_result(
     assert {each.get("cluster_version", "3.5.0") for each in admin.data} == {"3.5.0"}
     context.run(context.on.action("health"), juju_state(found))
     results, admin = context.action_results or {}, run_admin("health")
-    assert admin.data["backups"] == results["backups"] == f"Backups are off; {ARCHIVED}"
-    assert admin.data["cluster-version"] == results["cluster-version"] == "3.5.0"
+    assert admin.data["backups"] == results["backups"] == f"Backups are off\n{ARCHIVED}"
+    assert admin.data["cluster-version"] == "3.5.0"
     assert admin.data["version"] == results["version"]
     assert ("cluster is healthy" in results.pop("output")) is admin.ok
-    assert set(results) - set(admin.data) <= {"summary", "quota", "endpoint", "certificate-days"}
+    assert set(results) - set(admin.data) == {"summary"}
     if all(member.name != "etcd-0" for member in found.members):
         return
     with pytest.raises(membership.OperatorError, match="juju remove-unit etcd/0") as refused:

@@ -5,11 +5,14 @@ from __future__ import annotations
 import time
 
 import pytest
+import yaml
 
-from backup import keeper_files
+from backup import archiver_status, keeper_files, keeper_status
+from backup.archiver_status import ArchiverStatus
 from cluster.analysis.memory import Memory
 from cluster.model.advisory import Advisory, Topic
 from cluster.model.mode import Mode, Stage
+from cluster.model.repair import REQUESTED, Repair
 from cluster.model.view import Alarm, Member
 from commands.members import health as health_command
 from etcd.admin import health as admin_health
@@ -18,6 +21,7 @@ from etcd.client.responses import EndpointStatus
 from etcd.faults import crashes
 from etcd.release import staging
 from etcd.server import host
+from hook.context import repair_log
 from hook.lifecycle.admin_command import AdminConfig
 from hook.unit_status import UnitStatus
 from support import fake_host, keeper_config, state_files
@@ -71,7 +75,8 @@ def check(monkeypatch, tmp_path):
     monkeypatch.setattr(health_command, "describe_overdue_checks", lambda *_: "")
     unit = fake_host.create(config=AdminConfig((), member="db-0"), mode=Mode(Stage.OWN_CLUSTER))
 
-    def run(found):
+    def run(found, in_action=True):
+        unit.in_action = in_action
         monkeypatch.setattr(admin_health, "check_health", lambda *_: found)
         return health_command.health(unit)
 
@@ -80,12 +85,60 @@ def check(monkeypatch, tmp_path):
 
 def test_healthy_summary_is_short_and_keeps_its_keys(check):
     found = check(HEALTHY)
-    assert len(found.text.splitlines()) == 10
+    assert len(found.text.splitlines()) == 9
     assert "the server certificate, in 90 days" in found.text
-    assert "1,024 MiB of memory for a database file of 1 MiB" in found.text
+    assert "this unit has 1,024 MiB of memory" in found.text.splitlines()
     assert "Backups are off" not in str(found.results)
     assert {"role", "operations", "backups", "local-snapshots", "repairs"} <= found.data.keys()
     assert found.data["certificate-days.peer"] == "364"
+
+
+def test_juju_prints_the_answers_first(check):
+    UnitStatus("healthy", "active", "Healthy", (Advisory(Topic.EXPIRY, "expired"),)).save()
+    results = check(HEALTHY).as_results()
+    assert results[min(results)].splitlines() == [
+        "cluster is healthy",
+        "at risk if every machine is lost: all data, because there is no remote for backups",
+        "no restore or repair recorded in the last 7 days",
+    ]
+    assert {"summary", "healthy", "reason", "advisories", "role", "operations"} < set(results)
+    assert len(results) < 15
+    assert check(HEALTHY, in_action=False).text.startswith(results["abstract"])
+
+
+def test_json_has_every_detail(check):
+    details = yaml.safe_load(check(HEALTHY).as_results("json")["summary"])
+    assert details.items() > HEALTHY.to_results().items()
+
+
+def test_restore_is_recent_but_no_repair(check):
+    now = int(time.time())
+    events = (
+        Repair(now - 600, REQUESTED, "restored this"),
+        Repair(now - 900, REQUESTED, "restored that"),
+        Repair(now - 8 * 86400, "data", "replaced data"),
+    )
+    repair_log.FILE.write(repair_log._Log(events))
+    results = check(HEALTHY).results
+    assert results["abstract"].splitlines()[2:] == ["10 min ago: restored this"]
+    assert "restored" not in results["repairs"] and "replaced data" in results["repairs"]
+
+
+def test_one_figure_counts_the_archive(check, monkeypatch, tmp_path):
+    now = time.time()
+    monkeypatch.setattr(time, "time", lambda: now)
+    keeper_files.CONFIG.write(keeper_config.build(folder=tmp_path, remote="r", interval=60.0))
+    status = keeper_config.healthy_status(now)
+    archiver = ArchiverStatus(at=now, head=100, stored=99, waiting_since=now - 7)
+    state_files.store(monkeypatch, tmp_path, keeper_status.FILE, status)
+    state_files.store(monkeypatch, tmp_path, archiver_status.FILE, archiver)
+    text = check(replace(HEALTHY, cluster_id=None), in_action=False).text
+    (line,) = (each for each in text.splitlines() if "lost" in each)
+    assert line.endswith("at most the last 7 s of writes")
+
+
+def test_single_member_is_singular(check):
+    assert "1 voter, " in check(replace(HEALTHY, members=HEALTHY.members[:1])).text
 
 
 def test_every_advisory_is_listed_in_order_with_its_remedy(check):
@@ -106,19 +159,19 @@ def test_every_advisory_is_listed_in_order_with_its_remedy(check):
         (NO_QUORUM, UnitStatus("healthy", "active", "Healthy"), "`juju run db/leader recover`"),
         (NO_QUORUM, UnitStatus("down", "blocked", "Run `this`"), "status of db/0: Run `this`"),
         (HEALTHY, UnitStatus("backups", "blocked", "Backups fail"), "Backups fail"),
-        (HEALTHY, UnitStatus("quorum-lost", "blocked", "Run `recover`"), "is healthy"),
+        (HEALTHY, UnitStatus("quorum-lost", "blocked", "Run `recover`"), "at risk"),
         (replace(HEALTHY, alarms=(Alarm(1, "NOSPACE"),)), UnitStatus(), "usage"),
         (replace(HEALTHY, leader=None), UnitStatus(), "`juju status db`"),
     ],
 )
 def test_next_step_follows_the_verdict(check, found, saved, second_line):
     saved.save()
-    assert second_line in check(found).text.splitlines()[1]
+    assert second_line in check(found).results["abstract"].splitlines()[1]
 
 
 def test_restore_in_progress_gets_no_advice_to_recover(check):
     UnitStatus("restoring", "maintenance", "Starting the restored cluster").save()
-    text = check(NO_QUORUM).text
+    text = check(NO_QUORUM).results["abstract"]
     assert "Starting the restored cluster" in text and "recover" not in text
 
 

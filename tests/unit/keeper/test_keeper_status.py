@@ -21,8 +21,7 @@ def changed(**changes) -> keeper_files.Status:
 def test_healthy_status_is_summarised():
     assert HEALTHY.problem_message(NOW) == ""
     assert HEALTHY.summary(NOW) == (
-        "Newest backup 10 min old, 10 revisions behind; newest verified backup: 2 h old; "
-        "at most 60 min of writes can be lost"
+        "Newest backup 10 min old, 10 revisions behind; newest verified backup: 2 h old"
     )
 
 

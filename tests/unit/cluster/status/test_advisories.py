@@ -46,6 +46,7 @@ def test_only_a_planned_size_of_two_is_pointed_out(members, planned, warned):
         (256 * MIB, MIB, ""),
         (GIB, 400 * MIB, ""),
         (GIB, 500 * MIB, "3 GiB"),
+        (3830 * MIB, 2 * GIB, "5 GiB"),  # a machine of 4 GiB
         (8 * GIB, 8 * GIB, "12 GiB"),
         (12 * GIB, 8 * GIB, ""),
     ],

@@ -6,7 +6,7 @@ import pytest
 
 from cluster import plan as planner
 from cluster.model import steps
-from cluster.model.generation import RemoteBackup, Rollback, Source, Survivor
+from cluster.model.generation import LocalFile, RemoteBackup, Rollback, Source, Survivor
 from cluster.model.repair import Repair
 from cluster.model.upgrade_record import Upgrade, UpgradePhase
 from cluster.model.view import Alarm, Disk, Fault, Policy, RestartLock, Service, View
@@ -60,15 +60,15 @@ def test_plan_records_only_repairs(name: str):
     [
         (Source.SURVIVOR, Survivor(unit="etcd/0"), True, "recovery"),
         (Source.SURVIVOR, Survivor(unit="etcd/0"), False, ""),
-        (Source.SURVIVOR, Survivor(unit="etcd/0", by_operator="yes"), True, ""),
-        (Source.BACKUP, RemoteBackup(id="b"), True, ""),
+        (Source.SURVIVOR, Survivor(unit="etcd/0", by_operator="yes"), True, "restore"),
+        (Source.BACKUP, RemoteBackup(id="b"), True, "restore"),
+        (Source.BACKUP, RemoteBackup(id="b"), False, ""),
+        (Source.BACKUP, LocalFile(path="/f"), True, "restore"),
         (Source.PREVIOUS, Rollback(reason="timed out"), False, "rollback"),
         (Source.PREVIOUS, Rollback(reason="timed out"), True, ""),
     ],
 )
-def test_commit_is_recorded_as_repair_only_if_automatic(
-    source, detail, confirmed: bool, expected: str
-):
+def test_commit_is_recorded_with_its_kind(source, detail, confirmed: bool, expected: str):
     committed = record(0, source=source, detail=detail, confirmed=confirmed)
     assert kind(view(), steps.Commit(committed)) == expected
 

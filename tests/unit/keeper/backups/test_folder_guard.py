@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import contextlib
+import math
 import os
 import types
 
 import pytest
 
-from backup import keeper_files, worker
+from backup import exposure, keeper_files, worker
+from backup.archiver_status import ArchiverStatus
 from backup.catalog.repository import Catalog
 from backup.catalog.signing import Keys
 from backup.continuity import reverted
@@ -19,7 +21,7 @@ from backup.remote import error_map
 from backup.remote.settings import RemoteSettings
 from backup.standby.survey import PrimarySurvey
 from keeper.backups.replicator import Replicator
-from support import keeper_config, memory_store
+from support import memory_store
 from support.any_record import replace
 from support.scheduled_unit import INTERVAL, KEYS, Owner, build_copy_job
 
@@ -37,7 +39,7 @@ def unit(tmp_path, monkeypatch) -> Owner:
 def assert_claims_no_protection(unit: Owner, cause: str) -> None:
     status = unit.keeper.status
     assert status.mismatch == cause and "`juju " in status.problem_message(unit.now)
-    assert "at most" not in status.summary(unit.now)
+    assert exposure.seconds_at_risk(status, ArchiverStatus(at=unit.now), unit.now) == math.inf
     assert not status.covered_at(unit.now) and not status.verified_at
 
 
@@ -189,8 +191,3 @@ def test_foreign_data_root_triggers_one_hook(unit, monkeypatch):
     monkeypatch.setattr(os, "geteuid", lambda: other_user)
     unit.reach(200)
     assert len(unit.hooks) == 1
-
-
-@pytest.mark.parametrize("fault", [{"error": "x"}, {"verification_error": "x"}, {"interval": 30}])
-def test_health_gives_no_limit_on_loss_while_backups_fail(fault):
-    assert "at most" not in keeper_config.healthy_status(1e9, **fault).summary(1e9)

@@ -15,6 +15,7 @@ from backup.remote.error_map import Kind, RemoteError
 from backup.verify import VerificationError
 from machine import processes
 from support import memory_store
+from support.any_record import replace
 from support.scheduled_unit import HOUR, Unit
 
 FAILED = "the data differs"
@@ -103,7 +104,9 @@ def test_health_shows_what_another_unit_has_just_stored(unit, monkeypatch):
     current = current_status.read(unit.config, outdated, 7, with_archive=True)
     assert current.status.newest == newest.id
     assert unit.now - current.archived_until == pytest.approx(80, abs=0.01), "up to the gap"
-    assert "at most" not in current.status.summary(unit.now + 1, unit.now)
+    blind = replace(outdated, role="blind", error="no quorum")
+    found = current_status.read(unit.config, blind, 7, with_archive=True)
+    assert found.archived_until == current.archived_until
 
     # The archive may take far longer to list than the backups.
     def list_slowly(*given, real=current_status.Archive.list_segments):
@@ -125,7 +128,7 @@ def test_status_is_readable_after_pruning(unit):
 
 
 def test_shrinking_pruning_backlog_is_not_an_error(unit):
-    warning, catalog = "backups are older than backup-retention", memory_store.folder(unit.store)
+    warning, catalog = "older than backup-retention", memory_store.folder(unit.store)
     backups = [memory_store.add(unit.store, days, 99 - days) for days in range(1, 9)]
     unit.store.locked.append("here/")
     unit.reconfigure(verify_every=0)
