@@ -87,5 +87,18 @@ def _run(host: ActionHost, function: registry.ActionFunction) -> dict[str, Any]:
     if isinstance(result, CommandResult):
         result = classic.add_results(host, result).as_results(params.get("format"))
     if warning:
-        result["warning"] = "; ".join(filter(None, (result.get("warning"), warning)))
+        result["warning"] = "\n".join(filter(None, (result.get("warning"), warning)))
+    if "run" in result and "message" in result:
+        result["message"] = _complete_preview(result)
     return result
+
+
+def _complete_preview(results: Mapping[str, Any]) -> str:
+    """Return a preview's message, with the warnings first and the command last.
+
+    Juju prints results in alphabetical order, which would put `warning` after `run`.
+    """
+    message = results["message"]
+    warnings = action_base.label_warnings(results.get("warning", ""))
+    command = [] if max(results) == "run" else ["To continue, run:", results["run"]]
+    return "\n".join([*(each for each in warnings if each not in message), message, *command])

@@ -166,7 +166,7 @@ def _restore(
     results = _ask_charm(params, seconds)
     output = f"the data of revision {results['revision']} into a new cluster"
     if not wait:
-        return CommandResult(f"Restoring {output}: {results['message']}", results)
+        return CommandResult(f"Restoring {output}:\n{results['message']}", results)
     host.say(results["message"])
     with progress.phase("Waiting for all members"), progress.relay(progress_file.read):
         restore_wait.wait(int(results["generation"]), limit)
@@ -192,7 +192,7 @@ def _confirm_restore(params: dict[str, Any], seconds: float) -> dict[str, Any]:
     kept = "deleted afterwards" if params["skip-backup"] else "kept on each unit"
     _confirm(
         f"This replaces all data on {planned['units']} with revision {planned['revision']}. The "
-        f"current data is {kept}.\n- " + planned["message"].replace("; ", "\n- ")
+        f"current data is {kept}.\n- " + planned["message"].replace("\n", "\n- ")
     )
     exact = restore_params.pin_source(params, planned)
     return {**exact, admin_command.CONFIRMED_KEY: planned["fingerprint"]}

@@ -151,6 +151,11 @@ class ActionHost(msgspec.Struct, dict=True):
             raise ActionError(f"This must be run on the leader: {command}")
 
 
+def label_warnings(warning: str) -> list[str]:
+    """Return the lines of the result `warning`, as they begin a message."""
+    return [f"WARNING: {each.removeprefix('WARNING: ')}" for each in warning.splitlines()]
+
+
 def format_results(results: dict[str, Any]) -> dict[str, Any]:
     """Return results that Juju accepts and prints safely. Raise ActionError if too large."""
     results = _prevent_wrapping(sanitize_results(results))

@@ -65,7 +65,7 @@ def _recover(host: ActionHost, unit: str, confirm: bool) -> dict[str, Any]:
     if confirm:
         _start(host, chosen)
         started = f"The recovery from {chosen} has started. Follow it in juju status"
-        results = {"message": f"{started}. {loss}"}
+        results = {"message": f"{started}\n{loss}"}
     else:
         results = _preview(host, chosen, survivors.disks[chosen], loss)
     return {"disks": _summarize_disks(survivors.disks), **results}
@@ -170,7 +170,7 @@ def _describe_loss(node: Node, survivors: _Survivors, chosen: str) -> str:
     down = recover_preview.describe_down(sorted(survivors.down)) if survivors.down else ""
     damage = recover_preview.damage_warning(node, chosen, survivors.disks[chosen])
     loss = recover_preview.describe_loss(chosen, survivors.disks, survivors.unreported)
-    return ". ".join(filter(None, (down, damage, loss)))
+    return "\n".join(filter(None, (damage, down, loss)))
 
 
 def _summarize_disks(disks: Mapping[str, DiskFacts]) -> dict[str, str]:
@@ -194,7 +194,7 @@ def _preview(host: ActionHost, chosen: str, disk: DiskFacts, loss: str) -> dict[
     needed = recover_preview.describe_needed_machine(chosen) if chosen != node.unit else ""
     return {
         "members": members,
-        "message": ". ".join(filter(None, (backups, loss, advice, needed))),
+        "message": "\n".join(filter(None, (backups, loss, advice, needed))),
         "run": command,
     }
 

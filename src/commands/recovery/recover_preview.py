@@ -12,7 +12,7 @@ from hook.backups import fencing
 from hook.context.unit import Node
 from keeper import fencing as keeper_fencing
 from keeper.fencing import KNOWN_PEERS_FILE
-from values import juju_run
+from values import juju_run, plurals
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -87,7 +87,7 @@ def describe_other_members(unit: str, reached: Sequence[str], unreachable: Seque
             f"{', '.join(reached)} can be reached. etcd will be stopped there before the new "
             "cluster accepts clients"
         )
-    return ". ".join(sentences)
+    return "\n".join(sentences)
 
 
 def describe_needed_machine(unit: str) -> str:
@@ -167,7 +167,7 @@ def describe_loss(unit: str, disks: Mapping[str, DiskFacts], unreported: Sequenc
     revision = disks[unit].revision
     behind = max(facts.revision for facts in disks.values()) - revision
     comparison = (
-        f"Another unit has {behind} more revisions, which will be lost"
+        f"Another unit has {plurals.count(behind, 'more revision')}, which will be lost"
         if behind
         else "No other unit has reported a later revision"
     )
@@ -180,8 +180,8 @@ def describe_loss(unit: str, disks: Mapping[str, DiskFacts], unreported: Sequenc
     # The command names no unit, because a survivor is also unreported until its next hook.
     return (
         f"{', '.join(unreported)} did not report, and may still serve clients. Bring those "
-        "machines back if you can. If they are running, wait a few minutes and preview again. For "
+        "machines back if you can. If they are running, wait a few minutes and preview again\nFor "
         "each machine that is permanently lost, run `juju remove-unit --force UNIT` first. The "
-        "recovered cluster starts only after those units have stopped etcd or have been removed. "
+        "recovered cluster starts only after those units have stopped etcd or have been removed\n"
         f"{loss}"
     )

@@ -12,11 +12,11 @@ from msgspec import structs
 from backup.restore import firewall, peer_transfer
 from cluster.model.generation import RemoteBackup, SharedFile, UnitSnapshot
 from cluster.modes import table
-from commands.framework import parameters, registry
+from commands.framework import action_base, parameters, registry
 from commands.framework.action_base import ActionError, ActionHost, CharmInterface
 from commands.recovery import restore_params, restore_source
 from commands.recovery.restore_source import RestoreSource
-from hook.access import restores
+from hook.access import record, restores
 from hook.backups.sources import RestoreSources
 from hook.lifecycle import admin_command
 from hook.reconcile import fast_path
@@ -35,13 +35,11 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 _STATE_NOTES = {
-    "authentication": (
-        "authentication will be on, with the users, passwords and roles of the restored data. "
-        "Afterwards, restart each client that logs in with a password, such as Patroni, because "
-        "etcd does not respond to requests with a login token from before the restore"
-    ),
+    "authentication": "authentication will be on, with the users and roles of the restored data",
     "alarms": "the restored data has an active alarm, which the charm disarms after the restore",
 }
+# etcd does not respond to a request with a login token from before the restore.
+_LOGIN_ADVICE = "afterwards, restart each client that logs in with a password"
 _AUTH_KEPT = (
     "authentication is off in the restored data, but the charm keeps it on. The leader creates "
     "the charm's users again within seconds. Create again any that you added by hand since"
@@ -79,7 +77,7 @@ def run(charm: CharmInterface, params: Mapping[str, Any]) -> dict[str, str]:
         charm.peers.tracking_leadership(),
         restore_source.open_source(charm, node, params) as found,
     ):
-        source = _keep_authentication(node, found)
+        source = _apply_authentication(node, found)
         if params.get(admin_command.CONFIRMED_KEY, source.fingerprint) != source.fingerprint:
             raise ActionError(
                 "the data to restore has changed since you confirmed it. Nothing was changed. Try "
@@ -98,10 +96,12 @@ def run(charm: CharmInterface, params: Mapping[str, Any]) -> dict[str, str]:
         if blocked and params.get("dry-run"):
             raise ActionError(f"The dry run found that {blocked}. Nothing was changed")
         warnings = (blocked, lost, *source.warnings)
-        warning = "; ".join(filter(None, warnings))
+        warning = "\n".join(filter(None, warnings))
         if params.get("dry-run") or params.get(admin_command.PREVIEW_KEY):
             results = _results(source, proposal, warning, "nothing was changed yet")
-            return {**results, "fingerprint": source.fingerprint}
+            if params.get(admin_command.PREVIEW_KEY):
+                results["fingerprint"] = source.fingerprint
+            return results
         _check_not_replaced(charm, node)
         if source.file:
             sharing.start_share(node, proposal, source.unpacked)
@@ -122,9 +122,9 @@ def run(charm: CharmInterface, params: Mapping[str, Any]) -> dict[str, str]:
 
 
 def _check_not_replaced(charm: CharmInterface, node: Node) -> None:
-    record = charm.peers.role_record()
-    if label := orders.find(charm.build_backups(node), record)[0]:
-        charm.peers.set_role_record(record.replace(label))
+    role = charm.peers.role_record()
+    if label := orders.find(charm.build_backups(node), role)[0]:
+        charm.peers.set_role_record(role.replace(label))
         fast_path.reconcile_soon(node)
         raise ActionError(table.describe_refusal("restore", node.mode, node.application))
 
@@ -143,12 +143,17 @@ def _describe_firewall(proposal: Generation) -> str:
     )
 
 
-def _keep_authentication(node: Node, source: RestoreSource) -> RestoreSource:
+def _apply_authentication(node: Node, source: RestoreSource) -> RestoreSource:
     """Return the source with the state of authentication that the restore must leave."""
     before = source.detail
     detail = structs.replace(before, extra_state=restores.extra_state_after(node, before))
     kept = restores.has_authentication(detail) and not restores.has_authentication(before)
     notes = (*source.notes, _AUTH_KEPT) if kept else source.notes
+    stored = record.read_record(node.peers)
+    if stored.passwords:
+        notes += (f"{_LOGIN_ADVICE}: {', '.join(sorted(stored.passwords))}",)
+    elif restores.has_authentication(detail) and not stored.managed_since:
+        notes += (_LOGIN_ADVICE,)  # The charm does not know the users.
     return structs.replace(source, detail=detail, notes=notes)
 
 
@@ -160,12 +165,11 @@ def _results(
     backup = detail if isinstance(detail, RemoteBackup) else None
     carried = detail.extra_state.split(",")
     sentences = [
-        warning,
+        *action_base.label_warnings(warning),
         *source.notes,
         *(sentence for word, sentence in _STATE_NOTES.items() if word in carried),
         _UNSIGNED if backup and backup.authentic == "no" else "",
-        f"new revisions will start above {high}, so that clients never see a revision go "
-        "backwards",
+        f"new revisions will start above {high}",
         state,
     ]
     results = {
@@ -173,7 +177,7 @@ def _results(
         "revision": str(detail.revision),
         "units": ",".join(initial_member.unit for initial_member in proposal.initial_members),
         "authentication": "on" if "authentication" in carried else "off",
-        "message": "; ".join(filter(None, sentences)),
+        "message": "\n".join(filter(None, sentences)),
     }
     if isinstance(detail, (RemoteBackup, UnitSnapshot)):
         results |= {"backup-id": detail.id, "backup-time": restore_source.backup_time(detail.id)}

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from cluster.model.role_record import Order
 
 _WARNING = (
-    "The promoted application must stay stopped. This action cannot stop it, so both would serve. "
+    "The promoted application must stay stopped. This action cannot stop it, so both would serve\n"
     "Its writes are not copied back. Restart every client that has used it, because this "
     "cluster's revisions are lower"
 )
@@ -50,7 +50,7 @@ def _reinstate(host: ActionHost, confirm: bool, force: bool) -> dict[str, str]:
         results["obstacles"] = "\n".join(found.obstacles) or "none"
     if peers.proposal():
         found.warnings.append("The restore that the promotion interrupted is cancelled")
-    results["warning"] = ". ".join((_WARNING, *found.warnings))
+    results["warning"] = "\n".join((_WARNING, *found.warnings))
     if not confirm:
         command = juju_run.command(host.application, "reinstate confirm=true")
         return results | {"message": "nothing was changed", "run": command}

@@ -18,6 +18,7 @@ from backup.catalog.listing import Listing
 from backup.continuity.left_out import Newer
 from backup.pitr.recovery_points import RebuildPlan, RecoveryPoints
 from backup.restore import client_keys, fetch, firewall, peer_transfer
+from cluster.access.model import AccessRecord
 from cluster.model import generation
 from cluster.model.generation import (
     Generation,
@@ -25,7 +26,7 @@ from cluster.model.generation import (
     Rollback,
 )
 from cluster.model.view import Unit
-from commands import etcd_admin
+from commands import actions, etcd_admin
 from commands.backups import diff_backup
 from commands.framework import admin_host
 from commands.framework.action_base import ActionError, ActionHost
@@ -403,3 +404,34 @@ def test_output_option_is_accepted_anywhere(typed):
 def test_diff_needs_one_thing_to_compare_with(given):
     with pytest.raises(errors.BackupError, match="save-to"):
         diff_backup.diff_backup(None, prefix="", count=1, save_to="", **given)
+
+
+def test_preview_is_short_with_the_warning_first_and_the_command_last(charm, monkeypatch):
+    monkeypatch.setattr(restore, "_describe_firewall", lambda _: "")
+    backups = charm.build_backups(None)
+    backups.select = lambda *_, **__: Selection(charm.detail, charm.target, ("old",), False)
+    charm.build_backups = lambda _: backups
+    charm.app = types.SimpleNamespace(name="etcd")
+    monkeypatch.setattr(ActionHost, "require_leader", lambda _: None)
+    monkeypatch.setattr(actions.registry, "check_mode", lambda *_: "")
+    host = ActionHost(charm, "restore", {"time": "latest", "dry-run": True}, print)
+    results = actions._run(host, restore.restore_cluster)
+    lines = results["message"].splitlines()
+    assert (lines[0], lines[-1]) == ("WARNING: old", results["run"])
+    assert results["message"].count("old") == 1
+    assert len(lines) < 10 and max(map(len, lines)) < 100
+
+
+@pytest.mark.parametrize(
+    ("stored", "advice"),
+    [
+        (AccessRecord(managed_since=1.0), []),
+        (AccessRecord(managed_since=1.0, passwords={"pg": "f"}), ["with a password: pg"]),
+        (AccessRecord(), ["with a password"]),
+    ],
+)
+def test_preview_advises_only_clients_that_may_exist(charm, monkeypatch, stored, advice):
+    monkeypatch.setattr(restore.record, "read_record", lambda _: stored)
+    charm.detail = replace(charm.detail, extra_state="authentication")
+    lines = run(charm, {"time": "latest", "dry-run": True})["message"].splitlines()
+    assert [line.partition("logs in ")[2] for line in lines if "password" in line] == advice
