@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from backup import keeper_files
-from cluster.maintenance import holds, messages
+from cluster.analysis import conflicts
+from cluster.maintenance import messages
 from cluster.maintenance.model import MaintenanceState
 from hook.unit_status import UnitStatus
 from keeper import mode_file
@@ -30,7 +31,7 @@ def instruct_keeper(node: Node) -> None:
     mode_file.write(mode, peers.role_record())
     if not keeper_files.CONFIG.exists():
         return
-    hold = holds.current_hold(mode)
+    hold = conflicts.current_hold(mode)
     instructions = store.Instructions(node.settings.maintenance, hold, mode.paused)
     store.INSTRUCTIONS.write(instructions)
 

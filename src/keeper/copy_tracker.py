@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from msgspec import structs
 
 from etcd.client import metrics
-from etcd.datadir import copy_record, inspection
+from etcd.datadir import inspection
 from etcd.server import hiding
 
 if TYPE_CHECKING:
@@ -33,7 +33,7 @@ class CopyTracker:
         `page` has the member's metrics.
         """
         self._transfers = metrics.describe_transfers(page)
-        record = copy_record.FILE.inside(root.current)
+        record = inspection.COPIES_FILE.inside(root.current)
         before = record.read()
         started = metrics.start_time(page)
         inode = inspection.database_inode(root.etcd_dir)
@@ -48,7 +48,7 @@ class CopyTracker:
 
     def confirm(self, root: DataRoot) -> None:
         """Record that all voters were equal, in a comparison that began after the last poll."""
-        record = copy_record.FILE.inside(root.current)
+        record = inspection.COPIES_FILE.inside(root.current)
         with contextlib.suppress(OSError):
             now = structs.replace(record.read(), checked=self._transfers)
             record.write(now)

@@ -24,7 +24,7 @@ import msgspec
 
 import errors
 from backup import keeper_files
-from etcd.admin import connected
+from etcd.admin import peer_links
 from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import FenceRecord, Stamp
 from etcd.server import config as etcd_config
@@ -189,7 +189,7 @@ class FenceGuard:
         """Whether this unit's etcd is connected to all other members of its cluster."""
         try:
             config = keeper_files.CONFIG.at(self._config).load()
-            dialled = connected.connected_peers(config.local, config.tls, _ETCD_TIMEOUT)
+            dialled = peer_links.connected_peers(config.local, config.tls, _ETCD_TIMEOUT)
         except (OSError, ValueError):
             return False
         return len(dialled) >= len(known.members)

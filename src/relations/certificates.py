@@ -23,7 +23,7 @@ import records
 from machine import untrusted
 from machine.untrusted import InputError
 from relations import fields, liveness
-from tls import certificate, csr, reissue
+from tls import certificate, csr, renewal
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -126,7 +126,7 @@ class Certificates:
         """Request a server certificate, and return whether the request changed.
 
         The CA issues a new certificate when the set of `sans` changes. The older protocol has no
-        other way to renew one; see `tls.reissue`.
+        other way to renew one; see `tls.renewal`.
 
         `common_name` comes from the function of that name. `request` is a signing request for the
         same names, for the newer protocol.
@@ -136,7 +136,7 @@ class Certificates:
             return False
         bag = relation.data[self._charm.unit]
         offered = self._older_response(relation)
-        marker = reissue.choose_marker(_marker(bag), offered.cert if offered else b"", time.time())
+        marker = renewal.choose_marker(_marker(bag), offered.cert if offered else b"", time.time())
         wanted = {
             "unit_name": _key_prefix(self._charm.unit.name),
             "common_name": common_name,
@@ -358,7 +358,7 @@ def _key_prefix(unit: str) -> str:
 
 def _marker(bag: Mapping[str, str]) -> str:
     """Return the renewal marker in this unit's published request, or ""."""
-    found = reissue.MARKER.search(bag.get("sans", ""))
+    found = renewal.MARKER.search(bag.get("sans", ""))
     return found[0] if found else ""
 
 

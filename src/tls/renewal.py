@@ -1,19 +1,23 @@
-"""Decide when a certificate is due for renewal."""
+"""Decide when a certificate is due for renewal, and make EasyRSA renew one."""
 
 from __future__ import annotations
 
 import math
+import re
 from typing import TYPE_CHECKING
+
+from tls import certificate
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
-
-    from tls import certificate
 
 FRACTION = 1 / 3
 """A certificate is due when less than this fraction of its lifetime is left."""
 EXPIRY_MARGIN = 3600.0
 """Seconds before expiry at which a certificate is replaced; at most a tenth of its lifetime."""
+MARKER = re.compile(r"renewal-([0-9]{1,12})\.invalid")
+RETRY = certificate.DAY
+"""Seconds between requests for a renewal; at most a tenth of the certificate's lifetime."""
 
 
 def needs_renewal(facts: certificate.Facts, now: float) -> bool:
@@ -52,3 +56,30 @@ def next_due(certificates: Iterable[certificate.Facts], since: float) -> float:
     """
     times = (at for each in certificates for at in (due_at(each), _replace_at(each)))
     return min((at for at in times if at >= since), default=math.inf)
+
+
+def choose_marker(current: str, offered: bytes, now: float) -> str:
+    """Return the marker to request, or "" before the first renewal.
+
+    The older tls-certificates protocol has no renewal. EasyRSA keeps publishing a certificate even
+    after it has expired, and issues another only if the requested names change. So the request
+    gets one extra name, the marker, which holds the time of the request. It is under `.invalid`,
+    where no host can exist (RFC 6761).
+
+    `RETRY` prevents an endless exchange with a CA whose new certificates are due at once, as they
+    are if one of the two clocks is wrong.
+
+    Args:
+        current: the marker in the published request, or "".
+        offered: the PEM certificate that the CA publishes for this unit, or b"".
+        now: Unix seconds.
+    """
+    try:
+        start, end = certificate.validity(offered)
+    except certificate.CertificateError:
+        return current
+    asked = MARKER.fullmatch(current)
+    waiting = asked and abs(now - int(asked[1])) < min(RETRY, (end - start) / 10)
+    if waiting or end - now >= (end - start) * FRACTION:
+        return current
+    return f"renewal-{int(now)}.invalid"

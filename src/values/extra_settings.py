@@ -12,7 +12,7 @@ import re
 import shlex
 from typing import TYPE_CHECKING, TypeAlias
 
-from values import setting_values, settings_text
+from values import settings_text
 from values.invalid import InvalidValueError, quote
 
 if TYPE_CHECKING:
@@ -61,6 +61,26 @@ REFUSED = {
     ),
 }
 """Why a setting or a feature gate is refused, with the patterns of the names."""
+_ALLOWED = {
+    "metrics": ("|basic|extensive", "basic or extensive"),
+    "backend-bbolt-freelist-type": ("array|map", "array or map"),
+    "bcrypt-cost": ("[4-9]|[12][0-9]|3[01]", "from 4 to 31"),
+    "max-learners": ("[1-9][0-9]*", "at least 1, because each new unit joins as a learner"),
+    "downgrade-check-time": (".*[1-9].*", "above 0, or a downgrade never ends"),
+    "auth-token": (
+        "|simple|jwt(,(sign-method|pub-key|priv-key)=[^,=]+|,ttl=[^,=]+[hms])+",
+        "simple, or jwt with the parts sign-method, pub-key, priv-key and ttl (such as 10m)",
+    ),
+}
+"""The pattern of a setting's values, and its description."""
+_MISTAKES = {
+    "[\u2018-\u201f]": "has curly quotes: use straight quotes",
+    r"\$[\w{(]|\{\{|%[Hilmn]\b": "has a variable, which the charm does not expand",
+    "^-[0-9]": "must not be negative",
+    ";$": "must not end with a semicolon",
+}
+_SECOND_SETTING = re.compile(r"[,;\s](?:--\w|[\w-]+=)")
+_HAVE_PARTS = ("auth-token", "feature-gates")
 
 
 def parse(text: str, charm_options: Collection[str] = ()) -> ExtraSettings:
@@ -90,7 +110,7 @@ def parse(text: str, charm_options: Collection[str] = ()) -> ExtraSettings:
     allowed = sorted(item for item in found.items() if not _refusal(item[0], charm_options))
     if len(allowed) > MAX_SETTINGS:
         problems.append(f"Give at most {MAX_SETTINGS} settings")
-    problems += setting_values.list_problems(allowed)
+    problems += _list_value_problems(allowed)
     if problems:
         raise InvalidValueError(". ".join(list(dict.fromkeys(problems))[:_MAX_NAMED]))
     return tuple(allowed)
@@ -131,4 +151,26 @@ def _refusal(name: str, charm_options: Collection[str]) -> str:
     for reason, patterns in REFUSED.items():
         if any(fnmatch.fnmatchcase(name, pattern) for pattern in patterns):
             return reason
+    return ""
+
+
+def _list_value_problems(settings: Iterable[tuple[str, str]]) -> list[str]:
+    """Return a message for each setting whose value is unusable.
+
+    A value of the wrong type is found by `etcd.server.known_settings`. A value that etcd rejects
+    is found by the test start.
+    """
+    return [
+        f"{name} {why}" for name, value in settings if (why := _find_value_problem(name, value))
+    ]
+
+
+def _find_value_problem(name: str, value: str) -> str:
+    if name not in _HAVE_PARTS and _SECOND_SETTING.search(value):
+        return "has another setting in its value: separate settings with spaces"
+    for pattern, message in _MISTAKES.items():
+        if re.search(pattern, value):
+            return message
+    if name in _ALLOWED and not re.fullmatch(_ALLOWED[name][0], value):
+        return f"must be {_ALLOWED[name][1]}"
     return ""

@@ -5,9 +5,10 @@ Commands, automatic maintenance and the checks of an upgrade all ask `list_obsta
 
 from __future__ import annotations
 
+from cluster.maintenance.model import Hold
 from cluster.model.actions import ACTIONS
 from cluster.model.declaration import Circumstance, Flag, Verdict
-from cluster.model.mode import Mode, Operation
+from cluster.model.mode import RESTORES, Mode, Operation, Stage
 
 SUBJECTS = {
     Operation.BOOTSTRAP: "the first start of the cluster",
@@ -26,6 +27,14 @@ SUBJECTS = {
     Operation.DEFRAG: "a defragmentation",
 }
 """The name of each operation in messages and in the manual."""
+_HOLDS = {
+    Hold.RESTORE: (Operation.PROMOTION, *RESTORES),
+    Hold.RESTART: (Operation.RESTART,),
+    Hold.UPGRADE: (Operation.UPGRADE,),
+    Hold.ROTATION: (Operation.CA_ROTATION,),
+    Hold.MEMBERSHIP: (Operation.JOIN, Operation.REMOVAL),
+}
+"""The keeper's name for each obstacle, from the most restrictive. It checks the role itself."""
 
 
 def list_obstacles(
@@ -47,3 +56,12 @@ def list_obstacles(
 def select(action: str, mode: Mode, verdict: Verdict) -> list[Operation]:
     """Return the operations in progress that give the action this verdict."""
     return [each for each in mode.operations if ACTIONS[action].judge(each) is verdict]
+
+
+def current_hold(mode: Mode) -> Hold:
+    """Return what maintenance must wait for: the first start, or an obstacle to `defrag`."""
+    # Without a cluster, any data is from attached disks, and awaits a recovery.
+    if mode.stage is Stage.NO_CLUSTER or mode.has(Operation.BOOTSTRAP):
+        return Hold.RESTORE
+    obstacles = set(list_obstacles("defrag", mode))
+    return next((hold for hold, each in _HOLDS.items() if obstacles.intersection(each)), Hold.NONE)

@@ -13,6 +13,7 @@ from cluster.analysis import (
     data_gate,
     join_limits,
     learner_links,
+    machine_check,
     queries,
     quorum_loss,
     wording,
@@ -24,7 +25,7 @@ from cluster.model.mode import Operation, Role, Stage
 from cluster.model.takeover_record import TakeoverPhase
 from cluster.model.view import Fault, Service, View
 from cluster.rules import alarms, bootstrap, join, leave, restore, stalls
-from cluster.status import degraded, network, reasons, takeover
+from cluster.status import degraded, reasons, takeover
 from cluster.upgrade import direct_switch, rollout
 from values import juju_run
 
@@ -368,7 +369,7 @@ def _check_down(view: View) -> Status | None:
 
 def _check_stalled(view: View) -> Status | None:
     """Report this unit's stalled member, so that a stall is not mistaken for a loss of quorum."""
-    if message := network.describe_packet_loss(view):
+    if message := _describe_packet_loss(view):
         return State.QUORUM_LOST if queries.quorum_timed_out(view) else State.DEGRADED, message
     own = queries.own_unit(view)
     if stalls.needs_operator(view, own):
@@ -559,7 +560,7 @@ def _reconnect_advice(view: View) -> str:
     return _sentences(
         *(f"{member_name(u.name)} is hung: see the status of {u.name}" for u in hung),
         f"Start the machines of {names}, or fix the network" if names else "",
-        network.firewall_advice(view),
+        _firewall_advice(view),
         _unreported_advice(view),
     )
 
@@ -569,7 +570,7 @@ def _describe_quorum_wait(view: View) -> str:
     causes = [f"{member_name(u.name)} is hung" for u in view.units if u.fault is Fault.HUNG]
     if not causes and (holder := queries.lock_holder(view)):
         causes = [f"{member_name(holder.name)} is restarting"]
-    return _sentences("Waiting for quorum", *causes, network.firewall_advice(view))
+    return _sentences("Waiting for quorum", *causes, _firewall_advice(view))
 
 
 def _check_quorum(view: View) -> Status | None:
@@ -580,9 +581,7 @@ def _check_quorum(view: View) -> Status | None:
     if quorum_loss.never_served(view) and direct_switch.has_incompatible_release(view):
         return State.JOINING, direct_switch.describe_incompatible(view)
     if quorum_loss.never_served(view) and not queries.is_confirm_overdue(view):
-        return State.BOOTSTRAPPING, _sentences(
-            "Bootstrapping the cluster", network.firewall_advice(view)
-        )
+        return State.BOOTSTRAPPING, _sentences("Bootstrapping the cluster", _firewall_advice(view))
     if status := _check_overdue_restore(view, generation):
         return status
     # A new unit may not know the other members' addresses yet.
@@ -692,3 +691,26 @@ def _describe_cluster(view: View) -> Status:
 def _sentences(*parts: str) -> str:
     """Join the non-empty parts with full stops."""
     return ". ".join(filter(None, parts))
+
+
+def _describe_packet_loss(view: View) -> str:
+    """Return a message if large packets are lost between this unit and another, otherwise ""."""
+    units = view.etcd.large_packets_lost
+    return machine_check.describe_packet_loss(units) if units else ""
+
+
+def _firewall_advice(view: View) -> str:
+    """Return the ports to open if a new cluster or unit cannot reach the others, otherwise ""."""
+    if view.generation is None or not queries.quorum_timed_out(view):
+        return ""
+    others = [u for u in view.units if u.name != view.me and queries.has_committed_data(view, u)]
+    own = queries.own_unit(view)
+    if not quorum_loss.never_served(view):
+        others = [] if own.last_started else [u for u in others if u.started and not u.no_quorum]
+    if not others or not own.client_url or not own.peer_url:
+        return ""
+    client, peer = (url.rpartition(":")[2] for url in (own.client_url, own.peer_url))
+    return (
+        f"If a firewall separates this unit from {wording.join_names([u.name for u in others])}, "
+        f"allow TCP ports {client} and {peer} in both directions"
+    )

@@ -30,7 +30,6 @@ from hook.certificates import operator_clients
 from hook.reconcile import fast_path
 from hook.restore import propose, sharing, space_checks
 from hook.standby import export as exports
-from hook.standby import merging
 from tls import inventory
 from values import juju_run
 
@@ -86,7 +85,7 @@ def _promote(host: ActionHost, confirm: bool, force: bool, rehearsal: bool) -> d
     follower = Follower(backups.remote(), export.primary, backups.workdir)
     with node.peers.tracking_leadership():
         preview = _preview(follower, node.peers, rehearsal=rehearsal)
-        export = merging.apply(export, follower.update)
+        export = exports.apply_update(export, follower.update)
         preview.warnings.extend([*export.warnings, *_list_stranded(node, export)])
         if export.partial:
             preview.obstacles.append("the records of clients are missing, and need a new export")

@@ -16,7 +16,7 @@ from hook.backups.manager import EXPORT_KEY
 from hook.certificates import scraper_clients
 from hook.context.unit import Node
 from hook.reconcile import fast_path
-from hook.standby import export, merging
+from hook.standby import export
 from tls import client_archive
 from tls.issued import Access, IssuedCertificate
 from values import juju_run
@@ -72,7 +72,7 @@ def inherited_ca(host: ActionHost) -> CA | None:
     found = export.read(host.charm.model, node)
     mirrored = updates.MIRRORED_FILE.inside(Mirror(host.charm.build_backups(node).workdir).path)
     update = updates.parse(mirrored.read(), found.keys)
-    cas = export.promoted_cas(node.peers, merging.apply(found, update))
+    cas = export.promoted_cas(node.peers, export.apply_update(found, update))
     return cas.client
 
 

@@ -1,25 +1,27 @@
-"""Find out whether a learner and the voters can connect to each other's peer port.
+"""Find out whether members can connect to each other's peer port.
 
-There are two sources of evidence. This machine's sockets show a connection at once, but cannot
-identify a member behind address translation. etcd's own probes work on any network, but their
-first result takes five seconds or more.
+For a learner, there are two sources of evidence. This machine's sockets show a connection at once,
+but cannot identify a member behind address translation. etcd's own probes work on any network, but
+their first result takes five seconds or more.
 
-`etcd_network_active_peers` is of no use here, because an incoming connection also sets it, until
-the next outgoing attempt has timed out.
+`etcd_network_active_peers` is of no use for a learner, because an incoming connection also sets
+it, until the next outgoing attempt has timed out.
 """
 
 from __future__ import annotations
 
 import contextlib
 import functools
+import re
 import socket
 import urllib.parse
 from typing import TYPE_CHECKING
 
 import errors
 from cluster.model.view import Link
-from etcd.client import metrics
+from etcd.client import https, metrics
 from machine import procfs
+from tls.pem_files import TLSFiles
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -30,6 +32,13 @@ if TYPE_CHECKING:
 TIMEOUT = 2.0  # seconds for one member's metrics
 # Each member probes the peer port of every other member. This is 0 until a probe has succeeded.
 _ROUND_TRIPS = "etcd_network_peer_round_trip_time_seconds_sum"
+# Accept any value above 0. A member that joined a running cluster has a second, temporary
+# transport to each peer (`remote` in rafthttp), and reports 2 once it has used both. A literal
+# newline is much faster to search for than `^`.
+_ACTIVE = re.compile(
+    r'\netcd_network_active_peers\{[^}]*Remote="([0-9a-f]{1,16})"[^}]*\} [1-9][0-9]*$',
+    re.MULTILINE,
+)
 
 
 def find_unverified(client: Client, members: Sequence[Member]) -> tuple[Link, ...]:
@@ -72,3 +81,17 @@ def _resolve(urls: tuple[str, ...]) -> frozenset[tuple[str, int]]:
             records = socket.getaddrinfo(url.hostname, None)
             found |= {(str(address[0]), url.port or 0) for *_, address in records}
     return frozenset(found)
+
+
+def connected_peers(endpoint: str, tls: TLSFiles, timeout: float = 2.0) -> frozenset[int]:
+    """Return the IDs of the members to which the member at `endpoint` has opened a connection.
+
+    A member whose outgoing connections are blocked by a proxy or a firewall still looks healthy,
+    because the other members connect to it. But etcd's metrics count a peer as active only while
+    the member's own stream to that peer is open (`peerStatus` in rafthttp).
+
+    Raises:
+        OSError: the member does not respond within `timeout` seconds, or a TLS file is unusable.
+    """
+    page = https.get(endpoint, "/metrics", tls, timeout)
+    return frozenset(int(member_id, 16) for member_id in _ACTIVE.findall(f"\n{page}"))

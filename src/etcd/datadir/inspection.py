@@ -9,12 +9,14 @@ import pathlib
 import re
 import stat
 
+import msgspec
+
 import errors
 from cluster.analysis.identity import DataIds
 from cluster.model.view import DiskFacts
 from etcd.storage import bbolt, bbolt_live, wal
 from etcd.storage.bbolt import FormatError
-from machine import files, state_file
+from machine import codec, files, state_file
 from machine.state_file import StateFile
 
 CLOSED_MARKER = StateFile(
@@ -200,3 +202,31 @@ def remove_closed_marker(folder: pathlib.Path) -> bool:
         return False
     files.fsync(folder)
     return True
+
+
+class CopyRecord(msgspec.Struct, frozen=True):
+    """The keeper's last findings.
+
+    etcd counts these *transfers* in its metrics, from 0 at each start. So they are identified by
+    the start time and the count together. The record stays with the data, and only the keeper
+    writes it.
+
+    Attributes:
+        checked: the member's transfers when its data last matched that of every voter.
+        started: etcd's start time at the last poll, in Unix seconds.
+        inode: that of the database file at the last poll. A transfer replaces the file.
+    """
+
+    checked: str = ""
+    started: float = 0.0
+    inode: int = 0
+
+
+COPIES_FILE = StateFile(
+    state_file.DATA_DIR / "current/copies.json",
+    state_file.record(codec.Codec(CopyRecord)),
+    about="The last copy of the raft leader's database that was compared with the other members.",
+    if_lost="Any copy that etcd reports counts as not compared.",
+    default=CopyRecord(),
+    mode=0o600,
+)

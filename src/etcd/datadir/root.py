@@ -24,7 +24,7 @@ from msgspec import structs
 
 import errors
 from cluster.model.view import Disk, Fenced
-from etcd.datadir import copy_record, inspection, ownership, retained
+from etcd.datadir import inspection, ownership, retained
 from etcd.datadir import stamp as data_stamp
 from etcd.datadir.retained import RetainedData
 from etcd.datadir.stamp import FenceRecord, Stamp
@@ -508,7 +508,7 @@ class DataRoot:
             blocks_clients=self.blocks_clients(),
             full=disks.describe_full(self.path),
             unchecked_copy=self.is_unchecked_copy(),
-            checked_transfers=copy_record.FILE.inside(self.current).read().checked,
+            checked_transfers=inspection.COPIES_FILE.inside(self.current).read().checked,
             foreign=bool(foreign),
             stray=self._find_stray_data() if token is None else "",
         )

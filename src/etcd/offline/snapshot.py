@@ -9,6 +9,7 @@ import concurrent.futures
 import contextlib
 import os
 import shutil
+import subprocess
 import time
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -18,12 +19,11 @@ import errors
 import progress
 from cluster.analysis import queries
 from cluster.model import versions
-from etcd.offline import etcdutl
 from etcd.server import service, temporary
 from etcd.storage import bbolt, bbolt_writer, snapshot_hash
 from etcd.storage.bbolt import FormatError
 from etcd.storage.snapshot_hash import SnapshotHasher
-from machine import files, untrusted
+from machine import files, processes, untrusted
 from machine.untrusted import InputError
 
 if TYPE_CHECKING:
@@ -37,6 +37,7 @@ _INCOMPLETE_DATABASE = (
     "or was copied while etcd was writing. Nothing was changed. Restore a snapshot instead, or "
     "a copy of the whole data directory that was made while etcd was stopped"
 )
+_PASSES = 4  # times that a restore reads or writes the whole database; used for the timeout
 
 
 class SnapshotInfo(msgspec.Struct, frozen=True):
@@ -152,17 +153,15 @@ def check_pages(path: pathlib.Path) -> int:
 
 
 def _status(path: pathlib.Path) -> dict[str, Any]:
-    command = [*etcdutl.program(), "snapshot", "status", str(path.absolute()), "--write-out=json"]
+    command = [*_tool_command(), "snapshot", "status", str(path.absolute()), "--write-out=json"]
     try:
         with progress.phase("Checking every page"):
             _read_ahead(path)
-            completed = etcdutl.run(command, f"Cannot check {path}", path.stat().st_size)
+            completed = _run_tool(command, f"Cannot check {path}", path.stat().st_size)
     except errors.ToolError as error:
         if not error.output or temporary.is_resource_error(error.output):  # not the file's fault
             raise
-        raise errors.BadHashError(
-            f"{path} is damaged: {etcdutl.error_line(error.output)}"
-        ) from error
+        raise errors.BadHashError(f"{path} is damaged: {_error_line(error.output)}") from error
     try:
         return untrusted.json_object(completed.stdout)
     except InputError as error:
@@ -263,7 +262,7 @@ def restore(
     database = part / "member" / "snap" / "db"
     try:
         with progress.file_phase("Restoring the database", database, size):
-            etcdutl.run(command, f"{snapshot} cannot be restored", size)
+            _run_tool(command, f"{snapshot} cannot be restored", size)
         if bump:
             bbolt_writer.bump_revision(database, bump)
         files.fsync_tree(part)
@@ -305,7 +304,7 @@ def restore_untrusted(
         failure = f"{snapshot.name} cannot be restored"
         database = files.descriptor_path(folder) / "data/member/snap/db"
         with progress.file_phase("Restoring into a temporary etcd", database, size):
-            etcdutl.run(
+            _run_tool(
                 command, failure, size, descriptors=(folder, file.fileno()), unprivileged=True
             )
 
@@ -314,7 +313,7 @@ def _restore_command(
     snapshot: object, data_dir: object, name: str, members: str, token: str, peer_url: str
 ) -> list[str]:
     return [
-        *etcdutl.program(), "snapshot", "restore", str(snapshot),
+        *_tool_command(), "snapshot", "restore", str(snapshot),
         f"--data-dir={data_dir}",
         f"--name={name}",
         f"--initial-cluster={members}",
@@ -416,3 +415,57 @@ def display_name(shown: pathlib.Path | str, path: pathlib.Path) -> Generator[Non
     except errors.EtcdError as error:
         error.args = tuple(str(each).replace(str(path), str(shown)) for each in error.args)
         raise
+
+
+def _tool_command() -> list[str]:
+    """Return the start of a command line: `etcdutl`, or `etcdctl` on etcd 3.4, which lacks it."""
+    if service.version() >= (3, 5, 0):
+        with contextlib.suppress(errors.ToolError):
+            return [str(service.binary("etcdutl"))]
+    return [str(service.binary("etcdctl"))]
+
+
+def _run_tool(
+    command: list[str],
+    failure: str,
+    size: int,
+    *,
+    descriptors: tuple[int, ...] = (),
+    unprivileged: bool = False,
+) -> subprocess.CompletedProcess[str]:
+    """Run the tool with a timeout that allows for a slow disk.
+
+    `command` starts with `_tool_command()`, and works on a file of `size` bytes. `failure` starts
+    the error message. For `descriptors` and `unprivileged`, see `processes.run`.
+
+    Raises:
+        errors.ToolError: the tool failed. `output` is empty if it was killed or never ran.
+    """
+    timeout = 120 + _PASSES * size / queries.DISK_READ_RATE
+    try:
+        completed = processes.run(
+            command,
+            timeout,
+            environment={"ETCDCTL_API": "3"},
+            descriptors=descriptors,
+            unprivileged=unprivileged,
+        )
+    except (OSError, subprocess.TimeoutExpired) as error:
+        raise errors.ToolError(f"{failure}: {command[0]} could not be run: {error}") from error
+    if completed.returncode < 0:  # usually out of memory, so the output does not show the cause
+        raise errors.ToolError(
+            f"{failure}: {command[0]} was killed by signal {-completed.returncode}"
+        )
+    if completed.returncode:
+        output = (completed.stdout + completed.stderr).strip()
+        raise errors.ToolError(f"{failure}: {_error_line(output)}", output)
+    return completed
+
+
+def _error_line(output: str) -> str:
+    """Return the error or panic line of a failed tool's output, or else its last line."""
+    lines = output.splitlines()
+    for line in lines:
+        if line.startswith(("Error:", "panic:", "fatal error:")):
+            return line[:300]
+    return lines[-1][:300] if lines else "no reason given"

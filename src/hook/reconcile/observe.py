@@ -1,8 +1,9 @@
-"""Builds the planner's view from Juju, etcd and this unit's disk."""
+"""Builds the planner's view from Juju, etcd and this unit's disk, and publishes its state."""
 
 from __future__ import annotations
 
 import logging
+import os
 import secrets
 import time
 from typing import TYPE_CHECKING, Protocol
@@ -11,35 +12,37 @@ from msgspec import structs
 
 import errors
 from cluster import plan
-from cluster.analysis import wording
+from cluster.analysis import join_limits, queries, unit_report, wording
+from cluster.analysis.unit_report import LocalFacts
 from cluster.model import generation, versions
 from cluster.model.view import Disk, Etcd, Fault, Member, Service, View
 from cluster.rules import alarms, bootstrap
 from etcd.admin import peer_links, peer_port
+from etcd.client import metrics
 from etcd.datadir import inspection
 from etcd.faults import fault_reports
 from etcd.server import exit_reason, hold, service
 from hook.backups import fencing, initial_members
 from hook.certificates import clock_skew, trust_state
-from hook.context import repair_log, stamp_copy
+from hook.context import configurator, repair_log, stamp_copy
 from hook.lifecycle.installed_releases import observe_releases
-from hook.reconcile import load_balancer, packet_loss, publish, served_data, transfers
-from machine import state_file
+from hook.reconcile import hung_restarts, load_balancer, packet_loss, served_data
+from machine import state_file, untrusted
 from machine.state_file import StateFile
+from machine.waiting import wait_until
 
 if TYPE_CHECKING:
     import contextlib
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
 
     from cluster.model.role_record import RoleRecord
+    from cluster.model.view import Failure, Releases
     from cluster.model.view import Failure as UnitFailure
-    from cluster.model.view import Releases
     from etcd.client import responses
     from etcd.client.api import Client
     from etcd.server.exit_reason import ExitReason
     from hook.backups.manager import Backups
     from hook.context.unit import Node, PreparedNode
-
 
 log = logging.getLogger(__name__)
 
@@ -50,6 +53,8 @@ FINISHED_FILE = StateFile(
     if_lost="The clean-up runs again.",
     default=0,
 )
+DIAL_WAIT = 10.0  # seconds for etcd to connect to its peers after a restart
+_UNKNOWN_TRANSFERS = "unknown"  # matches no unit's record, so the member cannot outvote another
 
 
 class Observer:
@@ -105,7 +110,7 @@ class Observer:
         releases = observe_releases(node)
         report = self._report_takeover(etcd, disk, releases)
         served_data.update_report(node)
-        publish.publish_unit_state(node, etcd, disk, releases, report)
+        _publish_unit_state(node, etcd, disk, releases, report)
 
         units = node.peers.units()
         started = leader and _initial_members_started(node, disk)
@@ -121,7 +126,7 @@ class Observer:
             generation=node.peers.generation(),
             proposal=node.peers.proposal(),
             disk=disk,
-            etcd=transfers.add_transfers(node.client, alarms.mark_diverged(etcd, units), disk),
+            etcd=add_transfers(node.client, alarms.mark_diverged(etcd, units), disk),
             fresh_token=secrets.token_hex(16),
             timers=tuple(node.local_state.read_timers().items()),
             recover=recover,
@@ -349,3 +354,118 @@ def _observe_disk(node: Node, etcd: Etcd, failure: ExitReason | None) -> Disk:
     wal_damaged = failure is not None and failure.wal_damaged
     finished = FINISHED_FILE.inside(node.root.current).read()
     return structs.replace(disk, differs=differs, finished=finished, wal_damaged=wal_damaged)
+
+
+def _publish_unit_state(
+    node: PreparedNode, etcd: Etcd, disk: Disk, releases: Releases, takeover: Failure | None = None
+) -> None:
+    """Publish what was just observed to the unit databag. `unit_report` decides the content."""
+    proposal = node.peers.proposal()
+    committed = node.peers.generation()
+    voters = unit_report.observed_voters(
+        etcd, committed, node.peers.units(), node.local_state.known_voters()
+    )
+    node.local_state.save_known_voters(voters)
+    if join_limits.has_joined(etcd):
+        node.local_state.clear_joins()
+    began = (
+        node.local_state.read_timers().get(queries.no_quorum_timer_key(committed))
+        if committed
+        else None
+    )
+    rotations = node.peers.rotations()
+    node.state.me = unit_report.describe_unit(
+        node.state.me,
+        etcd,
+        disk,
+        LocalFacts(
+            voters,
+            peer_url=node.peer_url if node.ready else None,
+            client_url=node.client_url if node.ready else None,
+            joins=node.local_state.count_joins(),
+            options=_running_options(node, etcd),
+            cut_off=_is_cut_off(node, etcd),
+            waited=0.0 if began is None else time.time() - began,
+            releases=releases,
+            trusted_cas=trust_state.trusted_cas(node.certificates, rotations),
+            presented_cas=trust_state.signing_cas(node.certificates, rotations),
+            hung_restarts=hung_restarts.count(),
+            zone=untrusted.printable(os.environ.get("JUJU_AVAILABILITY_ZONE", ""), 100),
+            takeover=takeover,
+        ),
+        committed=committed,
+        proposal=proposal,
+        quorum_wait=node.settings.policy.quorum_wait,
+    )
+    node.peers.publish(node.state.me)
+
+
+def _running_options(node: Node, etcd: Etcd) -> str:
+    """Return the fingerprint of the options that the running etcd was started with."""
+    if (
+        etcd.local_id is None
+        or etcd.stale
+        or configurator.FINGERPRINT_FILE.read() != node.settings.fingerprint
+    ):
+        return node.state.me.options
+    return node.settings.fingerprint
+
+
+def _restarted_under_lock(node: Node) -> bool:
+    """Return whether this unit holds the restart lock and has restarted etcd under it.
+
+    Peer connections are checked only after a restart. Before one, etcd can list a reachable peer
+    as inactive, if that peer's address disappeared and came back.
+    """
+    turn = node.peers.restart_lock()
+    return (
+        turn.unit == node.unit
+        and node.local_state.read_counters().get("restarted", 0) == turn.number
+    )
+
+
+def _is_cut_off(node: Node, etcd: Etcd) -> bool:
+    """Return whether the local etcd, after its restart, cannot connect to a healthy member.
+
+    The restart lock is held until it can. Health checks miss this fault, because a member looks
+    healthy as long as the others connect to it. Members whose address has changed are ignored:
+    they are unreachable until their own restart.
+    """
+    if not (node.state.me.cut_off or _restarted_under_lock(node)):
+        return False
+    if etcd.members is None or etcd.local_id is None:
+        return node.state.me.cut_off
+    units = {unit.member_id: unit for unit in node.peers.units()}
+    moved = {m.id for m in etcd.members if m.id in units and queries.has_moved(m, units[m.id])}
+    healthy = {m.id for m in etcd.members if m.healthy} - {etcd.local_id} - moved
+
+    def is_connected() -> bool:
+        return healthy <= peer_links.connected_peers(node.local_url, node.current_admin_tls())
+
+    try:
+        return not wait_until(is_connected, 0 if node.state.me.cut_off else DIAL_WAIT)
+    except OSError as error:
+        log.debug("Cannot determine which peers etcd is connected to: %s", error)
+        return node.state.me.cut_off
+
+
+def add_transfers(
+    connect: Callable[[], contextlib.AbstractContextManager[Client]], etcd: Etcd, disk: Disk
+) -> Etcd:
+    """Return `etcd` with `Member.transfers` set, if some member's data is in question."""
+    if etcd.members is None or not alarms.is_any_data_suspect(etcd.members, disk):
+        return etcd
+    with connect() as client:
+        members = tuple(_with_transfers(client, member) for member in etcd.members)
+    return structs.replace(etcd, members=members)
+
+
+def _with_transfers(client: Client, member: Member) -> Member:
+    if not member.raft_index or not member.client_urls:  # It did not respond.
+        return member
+    try:
+        transfers = metrics.describe_transfers(client.metrics(member.client_urls[0]))
+    except errors.EtcdError as error:
+        log.warning("Cannot tell whether %s has copied the leader's data: %s", member.name, error)
+        transfers = _UNKNOWN_TRANSFERS
+    return structs.replace(member, transfers=transfers)

@@ -17,8 +17,9 @@ import errors
 import records
 from backup import keeper_files
 from backup.catalog.signing import Keys
-from backup.standby import credentials
+from backup.standby import credentials, updates
 from backup.standby.credentials import Primary
+from backup.standby.updates import Update
 from hook.access import passwords, unrecorded
 from hook.access import record as access_record
 from hook.certificates import old_ca, operator_clients
@@ -246,3 +247,58 @@ def adopt(node: Node, export: Export, users: Iterable[str]) -> None:
         inherited=tuple(sorted(set(users) - explained)),
     )
     access_record.write_record(peers, record)
+
+
+# Updates bring an export up to date with the primary's current state.
+#
+# The signing keys are on every unit's disk, so a stolen disk can read and forge an update. The
+# passwords, the CA certificates and an old cluster's CA are therefore encrypted a second time,
+# with the client CA's private key, which is only in Juju secrets.
+#
+# That key itself is never in an update. A scheduled renewal keeps it. `rotate-ca` replaces it,
+# often because it has leaked, and the holder of an old export must not be able to learn the new
+# key.
+
+
+def to_update(current: Export) -> Update:
+    """Return the update for a primary's complete, current export."""
+    hashes = {key: digest for digest, key in current.ca_keys.items()}
+    keyless = {field: hashes.get(text, text) for field, text in current.client_ca.items()}
+    clients = msgspec.json.encode(structs.replace(current, client_ca=keyless, revoked=""))
+    return Update(
+        sequence=current.sequence,
+        export=current.fingerprint,
+        keys=current.keys,
+        interval=current.interval,
+        revoked=current.revoked,
+        ca_keys=tuple(current.ca_keys),
+        clients=updates.encrypt(current.client_ca["client-ca-key"], clients),
+    )
+
+
+def apply_update(export: Export, update: Update | None) -> Export:
+    """Return the newest state in an export and an update, with the revocations of both."""
+    if update is None:
+        return export
+    newer = update.sequence >= export.sequence
+    # For an export without records of clients, older records are better than none.
+    merged = (_decrypt(export, update) if newer or export.partial else None) or export
+    keys = export.ca_keys
+    client_ca = export.client_ca
+    if newer and keys.keys() >= set(update.ca_keys):
+        client_ca = {field: keys.get(text, text) for field, text in merged.client_ca.items()}
+    before, since = map(revocation.parse_revoked_serials, (export.revoked, update.revoked))
+    return structs.replace(
+        merged,
+        folder=export.folder,
+        keys=export.keys.extended(update.keys),
+        client_ca=client_ca,
+        revoked=revocation.to_text(revocation.latest(before | since)),
+    )
+
+
+def _decrypt(export: Export, update: Update) -> Export | None:
+    for key in export.ca_keys.values():
+        if content := updates.decrypt(key, update.clients):
+            return msgspec.json.decode(content, type=Export)
+    return None

@@ -10,7 +10,7 @@ from msgspec import structs
 from backup import keeper_files
 from backup.standby import updates
 from hook.backups.manager import EXPORT_KEY, SEQUENCE_KEY
-from hook.standby import export, merging
+from hook.standby import export
 
 if TYPE_CHECKING:
     import ops
@@ -52,4 +52,4 @@ def write_update(model: ops.Model, node: Node, folder: str) -> None:
         current.sequence,
         current.fingerprint,
     ):
-        file.write(merging.to_update(current).to_bytes())
+        file.write(export.to_update(current).to_bytes())

@@ -9,7 +9,7 @@ import background
 import errors
 from cluster.maintenance.model import Contents, Options, Prefix
 from etcd.client.api import Client
-from etcd.usage import largest
+from etcd.usage import tally
 from machine import untrusted
 
 if TYPE_CHECKING:
@@ -59,7 +59,7 @@ class ContentsScanner:
     def _scan(self, config: keeper_files.Config, options: Options, in_use: int) -> None:
         try:
             with Client([config.local], config.tls, _PAGE_TIMEOUT) as client:
-                found, live = largest.find(client, _TOP)
+                found, live = tally.find_largest(client, _TOP)
         except errors.CompactedError:  # the scanned revision was compacted: scan again next time
             self._in_use = 0
             return

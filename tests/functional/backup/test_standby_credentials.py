@@ -20,7 +20,7 @@ from etcd.client.api import Client
 from etcd.server import config as etcd_config
 from etcd.server import temporary
 from hook.standby import export as exports
-from hook.standby import merging, publishing
+from hook.standby import publishing
 from keeper.standby import tasks
 from keeper.standby.publisher import UpdatePublisher
 from support import keeper_config, standby_app
@@ -69,7 +69,7 @@ class Sites:
     def merged(self) -> exports.Export:
         """Return what a promotion would adopt without reading the remote."""
         follower = followers.Follower(self.site.remote, self.export.primary, self.far / "work")
-        return merging.apply(self.export, follower.update)
+        return exports.apply_update(self.export, follower.update)
 
 
 @pytest.fixture

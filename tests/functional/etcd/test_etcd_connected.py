@@ -12,11 +12,11 @@ import pytest
 import errors
 from cluster.model import view
 from cluster.model.view import Etcd, RestartLock
-from etcd.admin import connected
+from etcd.admin import peer_links
 from etcd.server import config as etcd_config
 from etcd.server import service
 from etcd.server.config import InitialClusterState
-from hook.reconcile import publish
+from hook.reconcile import observe
 from support import waiting
 from support.any_record import replace
 from support.ports import closed_port
@@ -66,14 +66,14 @@ def look(members, unit: Unit) -> bool:
     local = online.status(members.nodes[2].client_url)
     seen = online.observe(local)
     etcd = Etcd(members=seen.members, local_id=local.member_id)
-    return publish._is_cut_off(unit, etcd)  # type: ignore[arg-type]
+    return observe._is_cut_off(unit, etcd)  # type: ignore[arg-type]
 
 
 @pytest.mark.slow
 def test_member_cut_off_by_proxy_keeps_the_restart_lock(members, monkeypatch):
     node, unit = members.nodes[2], Unit(members.nodes[2], members.tls)
     assert not look(members, unit)
-    monkeypatch.setattr(publish, "DIAL_WAIT", 5.0)
+    monkeypatch.setattr(observe, "DIAL_WAIT", 5.0)
     node.stop()
     with monkeypatch.context() as poisoned:
         poisoned.setattr(
@@ -82,7 +82,7 @@ def test_member_cut_off_by_proxy_keeps_the_restart_lock(members, monkeypatch):
         node.start()
     members.await_healthy(nodes=[node])
     assert look(members, unit)
-    assert connected.connected_peers(node.client_url, members.tls) == frozenset()
+    assert peer_links.connected_peers(node.client_url, members.tls) == frozenset()
     listed = members.client(members.nodes[0]).members().members
     there = [m for m in listed if m.name != node.name]
     unit.others = tuple(view.Unit("", member_id=m.id, peer_url=m.peer_urls[0]) for m in there)

@@ -21,7 +21,7 @@ from etcd import proto
 from etcd.datadir import inspection
 from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import Stamp
-from etcd.offline import etcdutl, integrity, salvage, snapshot
+from etcd.offline import integrity, salvage, snapshot
 from etcd.server import exit_reason, service
 from etcd.server.config import InitialClusterState
 from etcd.server.exit_reason import ExitReason, FailureKind
@@ -530,8 +530,8 @@ def test_own_revision_bump_matches_etcdutl(cluster, keys):
         if with_tool:
             flags = [f"--data-dir={node.data_dir}", "--name=etcd-0", f"--initial-cluster={listed}"]
             flags += [f"--initial-advertise-peer-urls={node.peer_url}", "--mark-compacted"]
-            command = [*etcdutl.program(), "snapshot", "restore", str(path), *flags]
-            etcdutl.run([*command, "--bump-revision=1000000"], "The restore failed", 0)
+            command = [*snapshot._tool_command(), "snapshot", "restore", str(path), *flags]
+            snapshot._run_tool([*command, "--bump-revision=1000000"], "The restore failed", 0)
         else:
             snapshot.restore(path, node.data_dir, "etcd-0", listed, "t", node.peer_url, 1_000_000)
         database = node.data_dir / "member" / "snap" / "db"

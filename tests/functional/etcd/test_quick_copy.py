@@ -81,13 +81,13 @@ def test_copy_of_a_damaged_leader_is_marked(follower, restarted):
 
 
 def test_other_units_see_a_copy_before_its_keeper_does(follower):
-    from hook.reconcile import transfers
+    from hook.reconcile import observe
 
     def is_published() -> bool:
         disk = follower.root.inspect_disk()
         etcd = Etcd(members=follower.cluster.client().observe().members)
         suspect = replace(disk, differs=2)
-        found = transfers.add_transfers(follower.cluster.client, etcd, suspect).members
+        found = observe.add_transfers(follower.cluster.client, etcd, suspect).members
         own = next(each for each in found if each.name == follower.node.name)
         return own.transfers == disk.checked_transfers
 

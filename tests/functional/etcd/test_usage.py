@@ -14,7 +14,7 @@ from cluster.model.view import Alarm
 from commands.diagnostics import usage
 from etcd.server import config as etcd_config
 from etcd.storage import bbolt, bbolt_live
-from etcd.usage import largest, scan, trend
+from etcd.usage import scan, tally, trend
 from keeper import size_recorder
 from machine import files
 from support import keeper_config
@@ -176,7 +176,7 @@ def test_largest_prefixes_are_reported_at_a_useful_depth(cluster, member):
         client.put(f"blob-{number}", b"b" * 1000)
     client.put("/registry/pods/default/web", "p")
     client.arm(Alarm(client.status().member_id, "NOSPACE"))
-    prefixes, total = largest.find(client)
+    prefixes, total = tally.find_largest(client)
     assert [each.label for each in prefixes] == ["/registry/events/", "/sessions/", "blob-"]
     assert total == pytest.approx(180_000, rel=0.01)
 

@@ -17,7 +17,7 @@ from simulation.long_term.events import Elections, Outage, Pause
 from simulation.long_term.growth import Backups, Sizes
 from simulation.long_term.member import LockedOutError
 from simulation.long_term.world import SEED, World
-from tls import ca, deadline, reissue
+from tls import ca, deadline, renewal
 
 
 def test_one_unit_lasts_twelve_years(world):
@@ -80,7 +80,7 @@ def test_unresponsive_easyrsa_is_announced(world):
 
 @pytest.mark.slow
 def test_years_fail_if_easyrsa_is_not_asked_again(world, monkeypatch):
-    monkeypatch.setattr(reissue, "choose_marker", lambda *_: "")
+    monkeypatch.setattr(renewal, "choose_marker", lambda *_: "")
     world.add(EasyRsa())
     with pytest.raises(LockedOutError, match=r"EasyRsa in year 2\..*server certificate"):
         world.run(12)

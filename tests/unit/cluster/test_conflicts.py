@@ -6,7 +6,6 @@ import pytest
 
 from cluster import plan
 from cluster.analysis import conflicts
-from cluster.maintenance import holds
 from cluster.maintenance.model import Hold
 from cluster.model import rotation_record, steps
 from cluster.model.generation import Source
@@ -71,7 +70,7 @@ def test_maintenance_waits_like_defrag(outdated):
     """It also waits for the first start, and its task does not run during a takeover."""
     for each in set(Operation) - {Operation.BOOTSTRAP, Operation.TAKEOVER}:
         mode = Mode(operations=(each,), outdated=outdated)
-        held = holds.current_hold(mode) is not Hold.NONE
+        held = conflicts.current_hold(mode) is not Hold.NONE
         assert held is (each in conflicts.list_obstacles("defrag", mode)), each
 
 

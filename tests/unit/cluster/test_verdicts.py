@@ -13,7 +13,7 @@ import charm_context
 import pytest
 import yaml
 
-from cluster.maintenance import holds
+from cluster.analysis import conflicts
 from cluster.model.mode import Mode, Operation, Stage
 from cluster.modes import table
 
@@ -55,7 +55,9 @@ def list_verdicts(stage):
 
 def list_holds():
     operations = [each for each in Operation if Stage.OWN_CLUSTER in ONLY_IN.get(each, Stage)]
-    return {each.value: holds.current_hold(Mode(operations=(each,))).value for each in operations}
+    return {
+        each.value: conflicts.current_hold(Mode(operations=(each,))).value for each in operations
+    }
 
 
 @pytest.mark.parametrize("stage", Stage)

@@ -63,7 +63,7 @@ def save_update(keys: Any) -> None:
     first = filled(kind, **given, revoked=to_text(revoked))
     later = filled(kind, **given, revoked=to_text(revoked | {"4d": 4_000_000_004}))
     later = dataclasses.replace(later, partial=False)
-    update = load("hook.standby.merging").to_update(later)
+    update = load("hook.standby.export").to_update(later)
     save("export.txt", first.to_text())
     (HERE / load("backup.standby.updates").FILE).write_bytes(update.to_bytes())
     plain = msgspec.to_builtins({"export": first, "update": update, "merged": later})

@@ -18,7 +18,7 @@ from backup.standby import status as standby_status
 from backup.standby.documents import Documents
 from backup.standby.mirror import Mirror, is_needed
 from cluster.model.mode import Stage
-from hook.standby import export, merging, publishing
+from hook.standby import export, publishing
 from relations.peer.relation import Peers
 from support import memory_store
 from support.any_record import replace
@@ -108,7 +108,7 @@ def test_primary_keeps_the_folder_of_its_stored_export(path, monkeypatch):
 def test_stored_update_applies_to_stored_export(path):
     first = export.Export.from_text(path.with_name("export.txt").read_text())
     update = updates.parse(updates.MIRRORED_FILE.beside(path).load(), first.keys)
-    merged = merging.apply(first, update)
+    merged = export.apply_update(first, update)
     found = msgspec.to_builtins({"export": first, "update": update, "merged": merged})
     assert_kept(load(path.with_name("update.json")), found)
     assert merged.fingerprint == update.export

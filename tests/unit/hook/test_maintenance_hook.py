@@ -10,7 +10,8 @@ import types
 import pytest
 import yaml
 
-from cluster.maintenance import holds, messages
+from cluster.analysis import conflicts
+from cluster.maintenance import messages
 from cluster.maintenance.model import (
     Contents,
     Hold,
@@ -167,7 +168,7 @@ def test_cluster_operations_pause_maintenance(changes, hold):
     records = {"generation": CONFIRMED, "proposal": None, "upgrade": None, "units": [MEMBER]}
     records |= {"lock": RestartLock("etcd/0", 1), **changes}
     mode = derive(RoleRecord(), **records, reported=(), wanted=Stage.NO_CLUSTER, paused=False)
-    assert holds.current_hold(mode) is hold
+    assert conflicts.current_hold(mode) is hold
 
 
 def test_stored_files_stay_readable(tmp_path):

@@ -16,7 +16,7 @@ from etcd.datadir import stamp
 from etcd.datadir.retained import RetainedData
 from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import Stamp
-from etcd.offline import etcdutl, snapshot
+from etcd.offline import snapshot
 from machine import files
 
 ONE = Stamp("a" * 32, 1, 77, "etcd-0")
@@ -358,7 +358,7 @@ def test_failed_restore_leaves_nothing(tmp_path, monkeypatch):
     tool = tmp_path / "tool"
     tool.write_text("#!/bin/sh\nmkdir -p $4\necho 'Error: no luck' >&2\nexit 1\n")
     tool.chmod(0o755)
-    monkeypatch.setattr(etcdutl, "program", lambda: [str(tool)])
+    monkeypatch.setattr(snapshot, "_tool_command", lambda: [str(tool)])
     with pytest.raises(errors.ToolError, match=r"cannot be restored: Error: no luck"):
         snapshot.restore(file, tmp_path / "data", "etcd-0", "", "t", "")
     assert sorted(p.name for p in tmp_path.iterdir()) == ["snapshot.db", "tool"]
@@ -375,9 +375,9 @@ def test_restore_timeout_grows_with_size(tmp_path, monkeypatch):
             raise subprocess.TimeoutExpired(command, timeout)
         return subprocess.CompletedProcess(command, 1, "", "Error: all was copied")
 
-    monkeypatch.setattr(etcdutl, "program", lambda: ["etcdutl"])
+    monkeypatch.setattr(snapshot, "_tool_command", lambda: ["etcdutl"])
     monkeypatch.setattr(snapshot, "check_free_space", lambda *_: None)
-    monkeypatch.setattr(etcdutl.processes, "run", copy)
+    monkeypatch.setattr(snapshot.processes, "run", copy)
     with pytest.raises(errors.ToolError, match="all was copied"):
         snapshot.restore(file, tmp_path / "data", "etcd-0", "", "t", "")
 

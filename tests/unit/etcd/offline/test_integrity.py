@@ -12,7 +12,7 @@ import pytest
 import errors
 from etcd import protowire
 from etcd.datadir import inspection
-from etcd.offline import etcdutl, integrity
+from etcd.offline import integrity, snapshot
 from etcd.server.exit_reason import ExitReason, FailureKind
 from etcd.storage import wal
 from fuzzing import targets
@@ -56,11 +56,11 @@ def test_memory_shortage_is_not_reported_as_damage(tmp_path, monkeypatch, ends):
     database.write_bytes(gzip.decompress((targets.SEEDS / "snapshot.gz").read_bytes()))
     log_of(tmp_path, *WHOLE)
     corrupt = ExitReason(FailureKind.CORRUPT, "its database is corrupt")
-    monkeypatch.setattr(etcdutl, "program", lambda: ["/bin/sh", "-c", ends])
+    monkeypatch.setattr(snapshot, "_tool_command", lambda: ["/bin/sh", "-c", ends])
     with pytest.raises(errors.ToolError, match="Cannot check"):
         integrity.confirm_failure(corrupt, tmp_path, None)
     damage = "echo 'panic: page 7 already freed' >&2; exit 2"
-    monkeypatch.setattr(etcdutl, "program", lambda: ["/bin/sh", "-c", damage])
+    monkeypatch.setattr(snapshot, "_tool_command", lambda: ["/bin/sh", "-c", damage])
     assert integrity.confirm_failure(corrupt, tmp_path, None)
 
 

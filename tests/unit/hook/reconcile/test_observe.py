@@ -22,7 +22,7 @@ from etcd.server import exit_reason, service
 from etcd.server.exit_reason import ExitReason, FailureKind
 from hook.backups.manager import Backups
 from hook.context import local_state
-from hook.reconcile import observe, publish
+from hook.reconcile import observe
 from support import fake_unit
 
 INITIAL_MEMBERS = (InitialMember("etcd/0", "https://a:2380"),)
@@ -156,4 +156,4 @@ def test_peers_are_checked_only_after_restart_under_current_lock(unit, holder, r
     if restarts:
         unit.local_state.update_counters(restarted=restarts)
     fake_unit.executor(unit).do(steps.ReleaseLock())
-    assert publish._restarted_under_lock(unit) is looks
+    assert observe._restarted_under_lock(unit) is looks
