@@ -27,7 +27,8 @@ from etcd.client import auth
 from etcd.datadir.root import DataRoot
 from etcd.faults import crashes
 from etcd.offline import trust_check
-from etcd.server import listeners, service
+from etcd.server import config as etcd_config
+from etcd.server import service
 from hook import run, unit_status
 from hook.certificates import trust_state
 from hook.context import config_rollout, local_state
@@ -253,7 +254,7 @@ class Application:
             (service, "needs_restart", member.needs_restart),
             (service, "version", lambda: _VERSION),
             (service, "binary", lambda name, **_: member.folder / name),
-            (listeners, "client_port", lambda: 2379),
+            (etcd_config, "client_port", lambda: 2379),
             (trust_check, "can_load", lambda *_: True),
             (auth, "read_store", lambda _: self.users),
             (auth, "apply_changes", lambda _, changes, __: self._change_users(changes)),
