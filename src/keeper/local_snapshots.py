@@ -29,7 +29,7 @@ from etcd.admin import lease_locks
 from etcd.client import metrics
 from etcd.client.api import Client
 from keeper.backups import changes, local_policy
-from keeper.backups.local_policy import Finish, LocalView, Member, Memory, Step
+from keeper.backups.local_policy import EndPoll, LocalView, MemberReply, Polls, Step
 from keeper.host import REAL, Host
 from keeper.maintenance import store as maintenance_store
 from machine import files
@@ -76,7 +76,7 @@ class LocalSnapshots:
         self._clock = host.clock
         self._paths = paths
         self._trigger_hook = trigger_hook
-        self._memory = Memory()
+        self._memory = Polls()
         self._first_data = changes.FirstData()
         self._announced: set[str] = set()
         self.status: LocalStatus | None = None
@@ -93,8 +93,8 @@ class LocalSnapshots:
                 connect = functools.cache(
                     lambda: stack.enter_context(self._etcd.connect_local(config))
                 )
-                view = self._observe(config, status, Member(), ())
-                while not isinstance(step := local_policy.next_step(view), Finish):
+                view = self._observe(config, status, MemberReply(), ())
+                while not isinstance(step := local_policy.next_step(view), EndPoll):
                     member = self._perform(step, view, connect)
                     view = self._observe(config, status, member, (*view.done, type(step)))
             if step.error:
@@ -110,7 +110,7 @@ class LocalSnapshots:
         self._announce(store)
 
     def _observe(
-        self, config: Config, status: Status, member: Member, done: tuple[type[Step], ...]
+        self, config: Config, status: Status, member: MemberReply, done: tuple[type[Step], ...]
     ) -> LocalView:
         snapshots = tuple(LocalStore(config.data_root).read())
         last = next((each.manifest for each in snapshots if not each.manifest.damage), None)
@@ -136,7 +136,7 @@ class LocalSnapshots:
         self._remember(short_since=since if view.is_short else math.inf)
         return structs.replace(view, memory=self._memory)
 
-    def _perform(self, step: Step, view: LocalView, connect: Callable[[], Client]) -> Member:
+    def _perform(self, step: Step, view: LocalView, connect: Callable[[], Client]) -> MemberReply:
         """Perform a step, and return what is known of the member afterwards."""
         config = view.config
         store = LocalStore(config.data_root)
@@ -162,7 +162,7 @@ class LocalSnapshots:
                 return self._ask_member(config, connect())
             case local_policy.AskOthers():
                 return structs.replace(view.member, others_busy=_is_any_busy(connect()))
-            case local_policy.Compare():
+            case local_policy.CheckChanged():
                 last = step.last
                 same = changes.is_up_to_date(
                     connect(), config.local, last, last.taken_at, view.now
@@ -171,9 +171,9 @@ class LocalSnapshots:
             case local_policy.Take():
                 taken = self._take(config, connect(), store, view.member.size)
                 log.info("Took the snapshot %s", taken.id)
-            case local_policy.Prune():
+            case local_policy.PruneSnapshots():
                 store.delete_expired(view.now)
-            case Finish():
+            case EndPoll():
                 raise AssertionError(step)
         return view.member
 
@@ -210,15 +210,15 @@ class LocalSnapshots:
             each.update_manifest(each.manifest.with_damage(error))
             self._remember(progress=schedule.ScheduleProgress())
 
-    def _ask_member(self, config: Config, client: Client) -> Member:
+    def _ask_member(self, config: Config, client: Client) -> MemberReply:
         try:
             here = client.status(config.local)
             voters = [each.id for each in client.members().members if not each.learner]
         except errors.EtcdError as error:
             outage = isinstance(error, errors.NoQuorumError) or self._etcd.is_down()
-            return Member(error=None if outage else error)
+            return MemberReply(error=None if outage else error)
         position = voters.index(here.member_id) if here.member_id in voters else None
-        return Member(position, len(voters), here.db_size)
+        return MemberReply(position, len(voters), here.db_size)
 
     def _take(self, config: Config, client: Client, store: LocalStore, size: int) -> LocalSnapshot:
         create.remove_stale_directories(pathlib.Path(config.workdir))

@@ -24,7 +24,7 @@ _OPTION = re.compile(r"([^=:]+)[=:](.*)")
 _RCLONE_QUOTES = ("`", '"""')
 
 
-class Option(msgspec.Struct, frozen=True):
+class ConfigLine(msgspec.Struct, frozen=True):
     """One `name = value` of a configuration.
 
     Attributes:
@@ -39,13 +39,13 @@ class Option(msgspec.Struct, frozen=True):
     literal: bool
 
 
-def read_options(text: str) -> list[Option]:
+def read_options(text: str) -> list[ConfigLine]:
     """Return the options in their order.
 
     Raises:
         RemoteError: of kind CONFIG.
     """
-    options: list[Option] = []
+    options: list[ConfigLine] = []
     section = NO_SECTION
     for number, typed in enumerate(re.split(r"\r\n?|\n", text), 1):
         line = typed.removeprefix("\ufeff").strip()  # Joined files have several byte order marks.
@@ -64,7 +64,7 @@ def read_options(text: str) -> list[Option]:
     return options
 
 
-def _read_option(line: str, number: int, section: str) -> Option | None:
+def _read_option(line: str, number: int, section: str) -> ConfigLine | None:
     match = _OPTION.fullmatch(line)
     if not match or not (name := match[1].strip().strip('"`')):
         return None
@@ -72,11 +72,11 @@ def _read_option(line: str, number: int, section: str) -> Option | None:
     for quote in _RCLONE_QUOTES:
         if value.startswith(quote):
             value, closed, _ = value.removeprefix(quote).rpartition(quote)
-            return Option(number, section, name, value, literal=True) if closed else None
-    return Option(number, section, name, value, literal=False)
+            return ConfigLine(number, section, name, value, literal=True) if closed else None
+    return ConfigLine(number, section, name, value, literal=False)
 
 
-def group(options: Iterable[Option]) -> Sections:
+def group(options: Iterable[ConfigLine]) -> Sections:
     """Return the options by section. As in rclone, `[a.b]` inherits the options of `[a]`."""
     sections: dict[str, dict[str, str]] = {}
     for option in options:

@@ -22,7 +22,7 @@ from backup.remote import cloud_roles, config_text, paths
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
 
-    from backup.remote.config_text import Option, Sections
+    from backup.remote.config_text import ConfigLine, Sections
 
 _QUOTED = re.compile(r"""(?:"([^"]*)"|'([^']*)'|\u201c([^"]*)\u201d)[,;]?(?:\s+[#;].*)?""")
 _COMMENT = re.compile(r"\s[#;].*")
@@ -58,7 +58,7 @@ _BUCKET_HOST = re.compile(r"[^.]+\.s3[.-]([a-z0-9-]+\.)?amazonaws\.com")
 _SIMILAR = 0.85  # `sts_endpoint`, a real option, is 0.8 like `endpoint`
 
 
-def correct(options: Sequence[Option]) -> list[Option]:
+def correct(options: Sequence[ConfigLine]) -> list[ConfigLine]:
     """Return the options without stray quotes and comments, and under rclone's names."""
     cleaned = [_correct(option, is_s3=False) for option in options]
     sections = config_text.group(cleaned)
@@ -67,7 +67,7 @@ def correct(options: Sequence[Option]) -> list[Option]:
     ]
 
 
-def _correct(option: Option, *, is_s3: bool) -> Option:
+def _correct(option: ConfigLine, *, is_s3: bool) -> ConfigLine:
     name = option.name.removeprefix("export ").strip()
     if name.lower() in _REQUIRED:
         name = name.lower()
@@ -83,7 +83,7 @@ def _correct(option: Option, *, is_s3: bool) -> Option:
 
 
 def find_problems(
-    options: Sequence[Option], path: str, variables: Mapping[str, str]
+    options: Sequence[ConfigLine], path: str, variables: Mapping[str, str]
 ) -> Iterator[str]:
     """Yield why the remotes that `path` uses may not do what their author meant.
 
@@ -91,7 +91,7 @@ def find_problems(
     """
     sections = config_text.group(options)
     used = _find_used(sections, path)
-    first: dict[tuple[str, str], Option] = {}
+    first: dict[tuple[str, str], ConfigLine] = {}
     for option in options:
         where = f"line {option.line} of rclone-config"
         values = sections[option.section]
@@ -121,7 +121,7 @@ def _find_used(sections: Sections, path: str) -> list[str]:
     return used
 
 
-def _name_problem(option: Option, values: Mapping[str, str]) -> str:
+def _name_problem(option: ConfigLine, values: Mapping[str, str]) -> str:
     name = option.name.lower().replace("-", "_")
     is_address = _ADDRESS_NAME.fullmatch(name) or _is_similar(name, "endpoint")
     if (
@@ -143,7 +143,7 @@ def _name_problem(option: Option, values: Mapping[str, str]) -> str:
     return ""
 
 
-def _value_problem(option: Option, sections: Sections) -> str:
+def _value_problem(option: ConfigLine, sections: Sections) -> str:
     values = sections[option.section]
     if re.search(r"%\([^)]{1,200}\)s", option.value):
         return "has %(NAME)s, which rclone would replace. Write the value itself"

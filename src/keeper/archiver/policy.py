@@ -1,6 +1,6 @@
 """Decides what the archiver does after each response of its watch. There is no I/O here.
 
-The archiver performs `next_step(view)` until the step is `Read` or `Stop`. Durations are in
+The archiver performs `next_step(view)` until the step is `Read` or `EndWatch`. Durations are in
 seconds. `start` decides where a watch begins.
 """
 
@@ -81,7 +81,7 @@ class WatchView(msgspec.Struct, frozen=True):
     stopping: bool
 
 
-class CatchUp(msgspec.Struct, frozen=True):
+class ConfirmCaughtUp(msgspec.Struct, frozen=True):
     """Check that etcd has compacted none of the changes so far, and set `caught_up`."""
 
 
@@ -107,18 +107,18 @@ class Read(msgspec.Struct, frozen=True):
     """Wait for the next response."""
 
 
-class Stop(msgspec.Struct, frozen=True):
+class EndWatch(msgspec.Struct, frozen=True):
     """End the watch, because every change up to the request to stop is in the spool."""
 
 
-Step = CatchUp | CheckLag | Abandon | ReadFinal | FinishSegment | Read | Stop
+Step = ConfirmCaughtUp | CheckLag | Abandon | ReadFinal | FinishSegment | Read | EndWatch
 
 
 def next_step(view: WatchView) -> Step:
     """Return what the archiver does next."""
     progress = view.progress
     if not progress.caught_up and view.received >= progress.head:
-        return CatchUp()
+        return ConfirmCaughtUp()
     if view.uptime - progress.checked_at >= _LAG_CHECK:
         behind = view.polled - view.received
         stale = view.uptime - progress.measured_at > _BACKLOG_CHECK
@@ -128,7 +128,7 @@ def next_step(view: WatchView) -> Step:
         if not progress.final:
             return ReadFinal()
         if view.received >= progress.final:
-            return FinishSegment() if view.received > progress.last else Stop()
+            return FinishSegment() if view.received > progress.last else EndWatch()
     full = view.size >= _SEGMENT_SIZE or (view.size > 0 and view.leases_full)
     return FinishSegment() if full or (progress.caught_up and _is_due(view)) else Read()
 

@@ -235,7 +235,7 @@ class Archiver:
                     due = self._progress.opened_at + self._config.archive_interval
                     stream.request_response_at(due)
                 while not isinstance(step := policy.next_step(self._observe(writer)), policy.Read):
-                    if isinstance(step, policy.Stop):
+                    if isinstance(step, policy.EndWatch):
                         return
                     self._perform(step, writer)
                     if isinstance(step, policy.FinishSegment):
@@ -270,7 +270,7 @@ class Archiver:
 
     def _perform(self, step: policy.Step, writer: SegmentWriter) -> None:
         match step:
-            case policy.CatchUp():
+            case policy.ConfirmCaughtUp():
                 self._check_not_compacted()
                 self._advance(caught_up=True, catching_up_from=0)
                 self._report("")

@@ -1,6 +1,6 @@
 """Decides when the secondary remote is brought up to date, and how. There is no I/O here.
 
-In a round, the replicator performs `next_step(view)` until the step is `Finish`. A round copies at
+In a round, the replicator performs `next_step(view)` until the step is `EndRound`. A round copies at
 most one backup, or one batch of segments for each cluster, and the next one follows at once if
 more is left. Times are Unix times, and durations are in seconds.
 """
@@ -113,7 +113,7 @@ class MarkReverted(msgspec.Struct, frozen=True):
     """Record on the secondary remote that the cluster went back in time, for a standby."""
 
 
-class Claim(msgspec.Struct, frozen=True):
+class ClaimCopies(msgspec.Struct, frozen=True):
     """Write the owner file. If that is `required`, nothing is copied without it."""
 
     required: bool
@@ -137,7 +137,7 @@ class CopySegments(msgspec.Struct, frozen=True):
     batches: tuple[tuple[Segment, ...], ...]
 
 
-class Prune(msgspec.Struct, frozen=True):
+class PruneCopies(msgspec.Struct, frozen=True):
     """Delete these segments and backups, and the files of interrupted uploads."""
 
     segments: tuple[Segment, ...]
@@ -150,7 +150,7 @@ class Refuse(msgspec.Struct, frozen=True):
     message: str
 
 
-class Finish(msgspec.Struct, frozen=True):
+class EndRound(msgspec.Struct, frozen=True):
     """End the round. With `more`, the next one follows at once."""
 
     status: CopyStatus
@@ -158,8 +158,8 @@ class Finish(msgspec.Struct, frozen=True):
 
 
 Step = (
-    ListCopies | ListArchives | MarkReverted | Claim | SetPins | CopyBackup | CopySegments | Prune
-    | Refuse | Finish
+    ListCopies | ListArchives | MarkReverted | ClaimCopies | SetPins | CopyBackup | CopySegments | PruneCopies
+    | Refuse | EndRound
 )  # fmt: skip
 
 
@@ -217,8 +217,8 @@ def next_step(view: CopyView) -> Step:
 
 
 def _maintain_records(view: CopyView, copies: Assessment) -> Step | None:
-    if not copies.is_recorded and Claim not in view.done:
-        return Claim(required=not copies.is_claimed)
+    if not copies.is_recorded and ClaimCopies not in view.done:
+        return ClaimCopies(required=not copies.is_claimed)
     primary = view.job.primary.listing
     shared = {m.id for m in copies.listing.manifests} & {m.id for m in primary.manifests}
     wanted = {each: primary.pins.get(each) for each in sorted(shared)}
@@ -241,15 +241,15 @@ def _copy(view: CopyView, copies: Assessment, forked: frozenset[int]) -> Step:
     pruning, absent = diff_archives(copies, Archives(usable, view.archives.copy), view.now)
     if CopySegments not in view.done:
         return CopySegments(split_batches(absent))
-    if Prune not in view.done and not view.restoring:
+    if PruneCopies not in view.done and not view.restoring:
         expired = expiry.find_backups(copies, view.now) - pruning.bases - view.job.needed
-        return Prune(() if view.awaits_manifest else pruning.old, expired)
+        return PruneCopies(() if view.awaits_manifest else pruning.old, expired)
     return _finish(view, copies, lacking, more=0 < view.copied < len(absent))
 
 
 def _finish(
     view: CopyView, copies: Assessment, lacking: list[Manifest], *, more: bool = False
-) -> Finish:
+) -> EndRound:
     listing = copies.listing
     status = CopyStatus(
         copies=len(listing.manifests),
@@ -258,7 +258,7 @@ def _finish(
         changes_copied_at=view.reached,
         copy_error=next(filter(None, (_find_damage(view, each) for each in lacking)), ""),
     )
-    return Finish(status, more)
+    return EndRound(status, more)
 
 
 def _find_damage(view: CopyView, backup: Manifest) -> str | None:

@@ -1,6 +1,6 @@
 """Decides the next step of the task for local snapshots. There is no I/O here.
 
-In each poll the task performs `next_step(view)` until the step is `Finish`. The poll frees space
+In each poll the task performs `next_step(view)` until the step is `EndPoll`. The poll frees space
 first, and then takes a snapshot if one is due. `backup.local.policy` has the sizes and the counts.
 Durations are in seconds.
 """
@@ -30,7 +30,7 @@ _MAX_WAIT = 3600.0  # that a snapshot waits for other work, which may be stuck
 _CHECK_INTERVAL = 3600.0  # the least time between two readings of the newest snapshot
 
 
-class Memory(msgspec.Struct, frozen=True):
+class Polls(msgspec.Struct, frozen=True):
     """What the task remembers between polls. Its times are on the monotonic clock.
 
     Attributes:
@@ -48,14 +48,14 @@ class Memory(msgspec.Struct, frozen=True):
     short_since: float = math.inf
 
 
-class Member(msgspec.Struct, frozen=True):
+class MemberReply(msgspec.Struct, frozen=True):
     """What this unit's member has said in this poll.
 
     Attributes:
         position: its place among the `voters`, or None if it is no voter or did not respond.
         size: the bytes of its database.
         others_busy: the result of `AskOthers`.
-        unchanged: the result of `Compare`.
+        unchanged: the result of `CheckChanged`.
         error: why it did not respond, unless an outage explains that.
     """
 
@@ -96,7 +96,7 @@ class AskOthers(msgspec.Struct, frozen=True):
     """Find out whether any member is sending a snapshot, or is defragmented."""
 
 
-class Compare(msgspec.Struct, frozen=True):
+class CheckChanged(msgspec.Struct, frozen=True):
     """Ask the member whether a snapshot would add anything to the last."""
 
     last: Manifest
@@ -106,11 +106,11 @@ class Take(msgspec.Struct, frozen=True):
     """Take a snapshot."""
 
 
-class Prune(msgspec.Struct, frozen=True):
+class PruneSnapshots(msgspec.Struct, frozen=True):
     """Delete the snapshots that `backup.local.policy.select_kept` does not keep."""
 
 
-class Finish(msgspec.Struct, frozen=True):
+class EndPoll(msgspec.Struct, frozen=True):
     """End the poll.
 
     Attributes:
@@ -125,8 +125,8 @@ class Finish(msgspec.Struct, frozen=True):
 
 
 Step = (
-    Measure | Delete | CheckFiles | FindKeys | AskMember | AskOthers | Compare | Take | Prune
-    | Finish
+    Measure | Delete | CheckFiles | FindKeys | AskMember | AskOthers | CheckChanged | Take | PruneSnapshots
+    | EndPoll
 )  # fmt: skip
 
 
@@ -153,8 +153,8 @@ class LocalView(msgspec.Struct, frozen=True):
     snapshots: tuple[LocalSnapshot, ...]
     disk_size: int
     disk_free: int
-    memory: Memory
-    member: Member
+    memory: Polls
+    member: MemberReply
     awaits_keys: bool
     first_data_at: float
     done: tuple[type[Step], ...]
@@ -194,14 +194,18 @@ def next_step(view: LocalView) -> Step:
             and Delete not in view.done
         ):
             return Delete(tuple(old), "the remote has backups")
-        return Finish(sound=True)
+        return EndPoll(sound=True)
     if Take in view.done:
         # The first snapshot after a restore replaces none, because the operator may be trying one
         # snapshot after another.
         sound = [each.manifest for each in view.snapshots if not each.manifest.damage]
         has_earlier = [each.token for each in sound[1:2]] == [view.token]
-        return Prune() if has_earlier and prunes and Prune not in view.done else Finish(sound=True)
-    return Finish() if view.token is None or restoring else _keep_current(view, view.token)
+        return (
+            PruneSnapshots()
+            if has_earlier and prunes and PruneSnapshots not in view.done
+            else EndPoll(sound=True)
+        )
+    return EndPoll() if view.token is None or restoring else _keep_current(view, view.token)
 
 
 def read_schedule(config: Config) -> schedule.Schedule:
@@ -249,12 +253,12 @@ def _keep_current(view: LocalView, token: str) -> Step:
             progress, taken_at=last.taken_at, first_data_at=view.first_data_at
         )
     if view.now < read_schedule(view.config).due_at(progress, token, view.now):
-        return Finish(sound=not progress.failures, unchanged_at=progress.unchanged_at)
+        return EndPoll(sound=not progress.failures, unchanged_at=progress.unchanged_at)
     if step := _await_turn(view):
         return step
-    if last and Compare not in view.done:
-        return Compare(last)
-    return Finish(sound=True, unchanged_at=view.now) if view.member.unchanged else Take()
+    if last and CheckChanged not in view.done:
+        return CheckChanged(last)
+    return EndPoll(sound=True, unchanged_at=view.now) if view.member.unchanged else Take()
 
 
 def _await_turn(view: LocalView) -> Step | None:
@@ -266,10 +270,10 @@ def _await_turn(view: LocalView) -> Step | None:
     if member.position is None:
         # The unit's status reports a member that is not serving. But it may be only the keeper
         # that cannot connect.
-        return Finish(error=member.error if overdue else None)
-    if AskOthers not in view.done and Compare not in view.done:
+        return EndPoll(error=member.error if overdue else None)
+    if AskOthers not in view.done and CheckChanged not in view.done:
         if not policy.may_start(member.position, member.voters, view.now):
-            return Finish()
+            return EndPoll()
         if not overdue:
-            return Finish() if view.hold in OPERATIONS else AskOthers()
-    return Finish() if member.others_busy else None
+            return EndPoll() if view.hold in OPERATIONS else AskOthers()
+    return EndPoll() if member.others_busy else None

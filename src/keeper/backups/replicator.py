@@ -23,7 +23,7 @@ from backup.pitr import journal
 from backup.remote import error_map, rclone
 from backup.remote.error_map import RemoteError
 from keeper.backups import copy_policy, retention
-from keeper.backups.copy_policy import CopyJob, CopyView, Finish, Rounds, Step
+from keeper.backups.copy_policy import CopyJob, CopyView, EndRound, Rounds, Step
 from keeper.backups.retention import UnreadableManifests
 from keeper.backups.segment_copier import SegmentCopier, staging_folder
 from keeper.backups.status import CopyStatus
@@ -81,7 +81,7 @@ class Replicator:
         brief = listed_until and job.elected and job.config.export_fingerprint
         try:
             if brief and self._segments.copy_new(job.config):
-                end = Finish(
+                end = EndRound(
                     structs.replace(self._status, changes_copied_at=self._segments.reached)
                 )
             else:
@@ -103,13 +103,13 @@ class Replicator:
         self._segments.forget()
         self._status = structs.replace(self._status, copy_error=message)
 
-    def _sync(self, job: CopyJob) -> Finish:
+    def _sync(self, job: CopyJob) -> EndRound:
         """Perform the policy's steps, and return the last one."""
         remote = self._host.store.secondary(job.config)
         if remote is None:
-            return Finish(CopyStatus())
+            return EndRound(CopyStatus())
         view = CopyView(self._clock.time(), job, damaged=self._damaged)
-        while not isinstance(step := copy_policy.next_step(view), Finish):
+        while not isinstance(step := copy_policy.next_step(view), EndRound):
             view = structs.replace(
                 self._perform(step, view, remote),
                 now=self._clock.time(),
@@ -132,7 +132,7 @@ class Replicator:
                 return structs.replace(view, archives=self._segments.read(config, remote))
             case copy_policy.MarkReverted():
                 catalog.mark_reverted(job.primary.cluster_id)
-            case copy_policy.Claim():
+            case copy_policy.ClaimCopies():
                 assert view.copies  # noqa: S101
                 listing = _claim(catalog, view.copies, required=step.required)
             case copy_policy.SetPins():
@@ -145,7 +145,7 @@ class Replicator:
                 have = view.archives.copy
                 count = self._segments.copy(config, job.primary.cluster_id, step.batches, have)
                 return structs.replace(view, copied=count, reached=self._segments.reached)
-            case copy_policy.Prune():
+            case copy_policy.PruneCopies():
                 self._segments.delete(step.segments)
                 gone, _ = retention.delete_backups(
                     catalog, listing, step.backup_ids, 0, self._clock
@@ -154,7 +154,7 @@ class Replicator:
                 listing = listing.without(gone)
             case copy_policy.Refuse():
                 raise RemoteError(error_map.Kind.CONFIG, step.message)
-            case Finish():
+            case EndRound():
                 raise AssertionError(step)
         return structs.replace(view, copies=self._assess(job, remote, listing))
 

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from etcd.client.responses import KeyValue
 
 
-class State(NamedTuple):
+class PastState(NamedTuple):
     """A revision, and a server that has it. That may be the running cluster."""
 
     server: Client
@@ -82,7 +82,7 @@ class PlanFindings(msgspec.Struct):
 class _Cursor:
     """Looks up ascending keys with a prefix. It reads nothing before the first lookup."""
 
-    def __init__(self, state: State, prefix: bytes) -> None:
+    def __init__(self, state: PastState, prefix: bytes) -> None:
         entries = bulk.iter_prefix(state.server.transport, prefix, state.revision)
         self._keys = (entry.key for entry in entries)
         self._key: bytes | None = b""
@@ -121,7 +121,7 @@ class Planner:
         self._addresses: dict[str, bytes] = {}  # the keys of Services to restore, by address
         self._findings = PlanFindings()
 
-    def run(self, revision: int, until: State | None = None) -> PlanFindings:
+    def run(self, revision: int, until: PastState | None = None) -> PlanFindings:
         """Add to the plan every selected key that was deleted or changed after `revision`.
 
         Changes after `until` are not undone. Without it, no value is replaced.

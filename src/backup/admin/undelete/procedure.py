@@ -18,7 +18,7 @@ from backup.admin.operations import Operations
 from backup.admin.undelete import kubernetes
 from backup.admin.undelete.past import ClusterHistory, UndeletePoint
 from backup.admin.undelete.plan import SkipReason, UndeletePlan, create_plan
-from backup.admin.undelete.planner import PlanFindings, Planner, State
+from backup.admin.undelete.planner import PastState, PlanFindings, Planner
 from backup.admin.undelete.search import FoundDeletion, Search
 from backup.admin.undelete.selection import Selection
 from backup.admin.undelete.writer import PlanWriter
@@ -256,7 +256,7 @@ def _fill_plan(
                     source, backup = stack.enter_context(past.rebuild(UndeletePoint(until)))
                 except BackupError as error:
                     raise BackupError(f"{error}. Preview again without until") from error
-            end = State(source, until) if until else None
+            end = PastState(source, until) if until else None
             # A server that was built for `until` usually has the history before it too.
             has_point = past.is_in_cluster(point) or (
                 source is not client
