@@ -1,7 +1,7 @@
 """Decides when the secondary remote is brought up to date, and how. There is no I/O here.
 
-In a round, the replicator performs `next_step(view)` until the step is `EndRound`. A round copies at
-most one backup, or one batch of segments for each cluster, and the next one follows at once if
+In a round, the replicator performs `next_step(view)` until the step is `EndRound`. A round copies
+at most one backup, or one batch of segments for each cluster, and the next one follows at once if
 more is left. Times are Unix times, and durations are in seconds.
 """
 
@@ -158,8 +158,8 @@ class EndRound(msgspec.Struct, frozen=True):
 
 
 Step = (
-    ListCopies | ListArchives | MarkReverted | ClaimCopies | SetPins | CopyBackup | CopySegments | PruneCopies
-    | Refuse | EndRound
+    ListCopies | ListArchives | MarkReverted | ClaimCopies | SetPins | CopyBackup | CopySegments
+    | PruneCopies | Refuse | EndRound
 )  # fmt: skip
 
 

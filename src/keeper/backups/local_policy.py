@@ -125,8 +125,8 @@ class EndPoll(msgspec.Struct, frozen=True):
 
 
 Step = (
-    Measure | Delete | CheckFiles | FindKeys | AskMember | AskOthers | CheckChanged | Take | PruneSnapshots
-    | EndPoll
+    Measure | Delete | CheckFiles | FindKeys | AskMember | AskOthers | CheckChanged | Take
+    | PruneSnapshots | EndPoll
 )  # fmt: skip
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from backup import keeper_files
-from backup.standby import survey, updates
+from backup.standby import updates
 from backup.standby.documents import Documents, Notice
 from backup.standby.follower import Follower
 from cluster.model.role_record import Order
@@ -50,7 +50,8 @@ class Standby(Participant):
     def _follow(self, unit: str) -> Follower:
         follower = Follower(self.store, self._export.primary, self.world.folder / unit)
         found, primary = follower.survey(), follower.primary
-        if [each.revision for each in survey.newest_backups(found.listing)] != [self._revision]:
+        newest = found.newest_backup()
+        if newest is None or newest.revision != self._revision:
             raise NotFollowingError("the newest backup is not signed by a known key")
         if primary.needs_export(found.notice) or primary.key_warning(self.world.now):
             raise NotFollowingError("it asks for an operator")

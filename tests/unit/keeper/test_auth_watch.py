@@ -1,4 +1,4 @@
-"""The leader records whether authentication is enabled, and automatic recovery respects that."""
+"""The leader records whether authentication is enabled."""
 
 from __future__ import annotations
 
@@ -9,15 +9,9 @@ import types
 import pytest
 
 from backup import keeper_files, worker
-from backup.catalog.listing import Listing
-from backup.remote import selection
-from cluster.model.generation import (
-    RemoteBackup,
-)
-from hook.backups.manager import Backups, record_auth
-from hook.backups.sources import RestoreSources
+from hook.backups.manager import record_auth
 from keeper import auth_watch
-from support import fake_unit, keeper_config, memory_store, state_files
+from support import fake_unit, keeper_config, state_files
 
 
 @dataclasses.dataclass
@@ -44,10 +38,8 @@ def leader(tmp_path, monkeypatch):
     (config := tmp_path / "keeper.json").write_text(keeper_config.build(is_leader=True).to_json())
     seen = types.SimpleNamespace(etcd=types.SimpleNamespace(members=()))
     node = fake_unit.create(tmp_path, fake_unit.Peers(leader=True), online=etcd, seen=seen)
-    backups = Backups(node, selection.OFF, "here")
-    monkeypatch.setattr(backups, "remote", memory_store.Store)
     watch = auth_watch.AuthWatch(lambda: record_auth(node), config)
-    return types.SimpleNamespace(etcd=etcd, node=node, backups=backups, watch=watch)
+    return types.SimpleNamespace(etcd=etcd, node=node, watch=watch)
 
 
 def test_enabling_auth_is_recorded_after_one_poll(leader):
@@ -86,13 +78,3 @@ def test_record_survives_unreachable_cluster(leader):
     leader.node.online = None
     record_auth(leader.node)
     assert leader.node.peers.state() == {"authentication": "on"}
-
-
-@pytest.mark.parametrize("enabled", [False, True])
-def test_recovery_keeps_auth_enabled_if_recorded_but_missing_from_backups(leader, enabled):
-    leader.etcd.enabled = enabled
-    record_auth(leader.node)
-    backup = RemoteBackup(extra_state="alarms")
-    detail = RestoreSources(leader.backups)._keep_auth(Listing(()), backup)
-    expected = ("moment", "authentication,alarms") if enabled else ("remote", "alarms")
-    assert (detail.source, detail.extra_state) == expected

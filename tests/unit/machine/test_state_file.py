@@ -153,7 +153,8 @@ OTHER_FILES = {
     " https.get trust_check peer_server._check_not_revoked peer_transfer.fetch process._prepared",
     "what the start script writes": "service.needs_restart",
     "data, archives and reports": "dry_run._copy recorder.put unpacker._scan_zip"
-    " diff.create_private report_sections ownership.may_hold_data",
+    " diff.create_private report_sections ownership.may_hold_data mirror._replay",
+    "the conversion of old files": "migration.write_mode_file migration.record_listening_urls",
     "locks": "hook_lock drain.collect_requests drain._open_request",
     "declared, but appended to or opened by descriptor": "journal.append root.fence",
 }

@@ -113,6 +113,18 @@ def test_recovery_ignores_unsigned_segments(tmp_path, monkeypatch):
     assert recovering(tmp_path, monkeypatch, store, keys).find_recovery_source()[0].revision == 10
 
 
+@pytest.mark.parametrize("recorded", [False, True])
+def test_recovery_keeps_recorded_auth_that_backups_lack(tmp_path, monkeypatch, recorded):
+    keys, store = Keys().rotated(1.0), memory_store.Store()
+    memory_store.add(store, 1, 10, keys, extra_state="alarms")
+    mine = recovering(tmp_path, monkeypatch, store, keys)
+    state = {"authentication": "on"} if recorded else {}
+    monkeypatch.setattr(mine._node.peers, "state", lambda: state)
+    detail, _ = mine.find_recovery_source()
+    expected = ("moment", "authentication,alarms") if recorded else ("remote", "alarms")
+    assert (detail.source, detail.extra_state) == expected
+
+
 def test_unreadable_manifest_blocks_bootstrap(tmp_path, monkeypatch):
     """With the wrong password, a crypt remote lists all names but returns no manifest."""
     store = memory_store.Store()
