@@ -16,6 +16,7 @@ import prometheus
 from benchmarks.report import client_table
 from benchmarks.support import go_client, process_usage, resident, shared_cluster, workloads
 from benchmarks.support.figures import MIB, Benchmark, Figure, log
+from support import monitoring
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -49,7 +50,7 @@ def measure() -> Iterator[Figure]:
         workloads.enable_backups(shared, "10m")
         began, memory = time.time(), list[float]()
         with (
-            prometheus.running(prometheus.configure(pathlib.Path(folder), cluster)) as server,
+            monitoring.running(prometheus.configure(pathlib.Path(folder), cluster)) as server,
             go_client.running(load, cluster.endpoints(), shared.tls) as client,
         ):
             report = client.observe(lambda: memory.extend(_sample_hour(shared, server)))
@@ -66,7 +67,7 @@ def measure() -> Iterator[Figure]:
         yield client_table.gap_figure(_RUN, workloads.count_archive_gaps(shared))
 
 
-def _sample_hour(shared: SharedCluster, server: prometheus.Prometheus) -> Iterator[float]:
+def _sample_hour(shared: SharedCluster, server: monitoring.Prometheus) -> Iterator[float]:
     """Let the hour pass, with its deletion. Yield the keepers' memory in MiB for each minute."""
     began, keepers = time.monotonic(), process_usage.ProcessTable(process_usage.KEEPER)
     for minute in range(1, _MINUTES + 1):
@@ -79,7 +80,7 @@ def _sample_hour(shared: SharedCluster, server: prometheus.Prometheus) -> Iterat
         yield memory
 
 
-def _read_prometheus(server: prometheus.Prometheus) -> Iterator[Figure]:
+def _read_prometheus(server: monitoring.Prometheus) -> Iterator[Figure]:
     fired = server.values('max_over_time(ALERTS{alertstate="firing"}[2h])', "alertname")
     log(f"Fired: {list(fired)}")
     yield Figure.expect_none(f"Alerts, {_RUN}", len(fired), "alerts")

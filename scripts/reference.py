@@ -1,13 +1,15 @@
 """Generate the reference pages in docs/reference from the code.
 
 Each page begins with an introduction that is written by hand. This script replaces everything
-after the line `MARKER`.
+after the line `MARKER`. It also copies the manual's runbooks into the charm.
 """
 
 from __future__ import annotations
 
 import collections
+import json
 import pathlib
+import posixpath
 import re
 import sys
 import textwrap
@@ -21,6 +23,7 @@ if TYPE_CHECKING:
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent
 FOLDER = ROOT / "docs" / "reference"
+RUNBOOKS = ROOT / "src" / "cos" / "runbooks.json"
 MARKER = "<!-- scripts/reference.py generates the rest of this page. -->"
 sys.path.insert(0, str(ROOT / "src"))
 sys.path.append(str(ROOT / "scripts"))
@@ -357,6 +360,26 @@ def alerts() -> Iterator[str]:
     )
 
 
+def render_runbooks() -> str:
+    """Return the content of `RUNBOOKS`: the text of each alert's runbook, by the alert's name."""
+    page = "docs/troubleshooting/alerts.md"
+    text = (ROOT / page).read_text()
+    sections = dict(re.findall(r"^### (\w+)\n(.*?)(?=^##|\Z)", text, re.MULTILINE | re.DOTALL))
+
+    def spell_out(link: re.Match[str]) -> str:
+        target = page + link[2] if link[2][0] == "#" else f"{posixpath.dirname(page)}/{link[2]}"
+        return f"{link[1]} (manual: {posixpath.normpath(target).removeprefix('docs/')})"
+
+    runbooks: dict[str, str] = {}
+    for name, section in sections.items():
+        # A message stands alone, so it includes the runbooks that its own refers to.
+        others = dict.fromkeys(re.findall(r"\[(Etcd\w+)\]\(#", section))
+        parts = [section.strip(), *(f"{each}: {sections[each].strip()}" for each in others)]
+        whole = re.sub(r"<!--.*?-->\n", "", "\n\n".join(parts))
+        runbooks[name] = re.sub(r"\[([^\]]+)\]\(([^)]+)\)", spell_out, whole)
+    return json.dumps(runbooks, indent=1, ensure_ascii=False) + "\n"
+
+
 def limit_tables() -> Iterator[str]:
     """Yield a table for each group of limits."""
     import limits
@@ -412,3 +435,4 @@ PAGES = {
 if __name__ == "__main__":
     for page in PAGES:
         (FOLDER / f"{page}.md").write_text(render(page))
+    RUNBOOKS.write_text(render_runbooks())

@@ -151,17 +151,22 @@ def render(
     text = "Configured time between backups, or 0 if backups are off."
     families.append(_gauge("etcd_backup_interval_seconds", text, interval))
     if config:
+        archived = archived or archiver_status.ArchiverStatus()
         families += [*_unit(config, now), *_maintenance(maintenance or MaintenanceReport(), now)]
+        if standby is None:
+            families += _unsaved(status if interval else keeper_files.Status(), archived, now)
         if interval:
             families += _backups(config, status, now)
         # An application that may not write to its folder has an alert for that, and no archive.
         if interval and config.archive_interval and not status.write_denial:
-            families += _archive(config, status, archived or archiver_status.ArchiverStatus(), now)
+            families += _archive(config, status, archived, now)
     return "".join([*families, *(_cluster(seen) if seen else ())])
 
 
 def _unit(config: keeper_files.Config, now: float) -> Iterator[str]:
     yield _gauge("etcd_charm_units", "Number of Juju units.", config.units)
+    text = "The cluster's generation. A restore, a recovery or a promotion raises it."
+    yield _gauge("etcd_charm_generation", text, config.generation)
     ends = config.certificates
     starts = config.certificates_from
     text = "Days until each of this unit's certificates and CAs expires."
@@ -244,6 +249,34 @@ def _maintenance(report: MaintenanceReport, now: float) -> Iterator[str]:
     yield _gauge("etcd_charm_nospace_recoveries", text, count)
 
 
+def _unsaved(
+    backups: keeper_files.Status, archive: archiver_status.ArchiverStatus, now: float
+) -> Iterator[str]:
+    """Yield the metrics that say which writes are lost if every unit is lost now."""
+    saved_at = backups.covered_at(now)
+    revisions = _revisions_since_backup(backups)
+    continues = bool(backups.newest) and archive.gap_end <= backups.newest_revision
+    if continues and archive.is_active(now) and not backups.write_denial:
+        behind = max(archive.head - archive.stored, 0)
+        # An archiver that is behind, but has received no change yet, cannot date what it lacks.
+        saved_at = max(saved_at, archive.waiting_since or (0.0 if behind else archive.at))
+        revisions = behind if revisions is None else min(revisions, behind)
+    text = "Unix time up to which the backups and the archive have every write, or 0."
+    yield _gauge("etcd_charm_saved_timestamp_seconds", text, saved_at)
+    text = "Revisions that are in neither a backup nor the archive. +Inf without a backup."
+    yield _optional("etcd_charm_unsaved_revisions", text, revisions)
+
+
+def _revisions_since_backup(status: keeper_files.Status) -> float | None:
+    """Return how many revisions the newest backup lacks, or None if that is unknown."""
+    if not status.newest:
+        return math.inf
+    if status.role == "blind" or not status.revision:
+        return None
+    # The keeper reads the revision before it takes a backup, so the backup can be ahead.
+    return max(status.revision - status.newest_revision, 0)
+
+
 def _backups(
     config: keeper_files.Config, status: keeper_files.Status, now: float
 ) -> Iterator[str]:
@@ -251,8 +284,8 @@ def _backups(
     yield _gauge("etcd_backup_age_seconds", text, _age(status.newest_at, now))
     text = "Time since the backups were last known to contain every write."
     yield _gauge("etcd_backup_exposed_seconds", text, _age(status.covered_at(now), now))
-    lag = status.revision - status.newest_revision if status.newest else math.inf
-    yield _gauge("etcd_backup_revision_lag", "Revisions written since the newest backup.", lag)
+    text = "Revisions written since the newest backup. Absent if this unit cannot tell."
+    yield _optional("etcd_backup_revision_lag", text, _revisions_since_backup(status))
     text = "Age of the newest backup that was verified by a test restore. +Inf if there is none."
     yield _gauge("etcd_backup_proven_age_seconds", text, _age(status.verified_at, now))
     text = "Most seconds of writes that backups can miss: the interval plus a backup's duration."
@@ -321,6 +354,10 @@ def _age(at: float, now: float) -> float:
 
 def _gauge(name: str, text: str, value: float) -> str:
     return _family(name, text, [({}, value)])
+
+
+def _optional(name: str, text: str, value: float | None) -> str:
+    return _family(name, text, [] if value is None else [({}, value)])
 
 
 def _labelled(name: str, text: str, label: str, values: Mapping[str, float]) -> str:

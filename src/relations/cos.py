@@ -8,7 +8,6 @@ are compressed with LZMA and encoded as base64.
 from __future__ import annotations
 
 import base64
-import functools
 import json
 import lzma
 import pathlib
@@ -25,7 +24,9 @@ if TYPE_CHECKING:
 ENDPOINT = "cos-agent"
 KEY = "config"
 _FILES = pathlib.Path(__file__).resolve().parent.parent / "cos"
-DASHBOARD = _FILES / "dashboard.json"
+_SOURCE = {"type": "prometheus", "uid": "${prometheusds}"}
+_GRID_WIDTH = 24  # columns of a Grafana dashboard
+_PANEL_SIZE = {"w": 8, "h": 8}
 
 
 class Cos:
@@ -64,7 +65,7 @@ class Cos:
         return {
             "metrics_alert_rules": alert_rules(topology, self._charm.meta.name) if wanted else {},
             "log_alert_rules": {},
-            "dashboards": [dashboard()],
+            "dashboards": [base64.b64encode(lzma.compress(dashboard().encode())).decode()],
             "metrics_scrape_jobs": [job] if wanted and served else [],
             "log_slots": [],
         }
@@ -85,10 +86,15 @@ def scrape_job(name: str, port: int, ca: str) -> dict[str, Any]:
 
 
 def alert_rules(topology: dict[str, str], charm: str) -> dict[str, Any]:
-    """Return the alert rules for the application that the labels in `topology` identify."""
+    """Return the alert rules for the application that the labels in `topology` identify.
+
+    Each alert carries the text of its runbook, which `scripts/reference.py` copies from the
+    manual. Unlike a link, the text needs no network and always matches this charm revision.
+    """
     matchers = ",".join(f'{key}="{value}"' for key, value in topology.items())
     text = (_FILES / "alerts.yaml").read_text()
     rules: dict[str, Any] = yaml.safe_load(text)
+    runbooks = json.loads((_FILES / "runbooks.json").read_text())
     prefix = "_".join(
         [topology["juju_model"], topology["juju_model_uuid"][:8], topology["juju_application"]]
     )
@@ -97,11 +103,38 @@ def alert_rules(topology: dict[str, str], charm: str) -> dict[str, Any]:
         for rule in group["rules"]:
             rule["expr"] = rule["expr"].replace("%%juju_topology%%", matchers)
             rule["labels"] |= topology | {"juju_charm": charm}
+            rule["annotations"]["runbook"] = runbooks[rule["alert"]]
     return rules
 
 
-@functools.cache
 def dashboard() -> str:
-    """Return the Grafana dashboard, compressed and encoded for the databag."""
-    content = json.loads(DASHBOARD.read_text())
-    return base64.b64encode(lzma.compress(json.dumps(content).encode())).decode()
+    """Return the Grafana dashboard as JSON. `dashboard.yaml` explains its short form."""
+    text = (_FILES / "dashboard.yaml").read_text()
+    text = text.replace("%app", "juju_model, juju_application").replace(
+        "%chosen", 'juju_model=~"$juju_model",juju_application=~"$juju_application"'
+    )
+    content = yaml.safe_load(text)
+    x = y = bottom = 0
+    for number, panel in enumerate(content["panels"], 1):
+        size = panel.get("gridPos", _PANEL_SIZE)
+        if x + size["w"] > _GRID_WIDTH:
+            x, y = 0, bottom
+        panel |= {"id": number, "gridPos": {**size, "x": x, "y": y}}
+        x, bottom = x + size["w"], max(bottom, y + size["h"])
+        if panel.setdefault("type", "timeseries") != "row":
+            _expand_panel(panel)
+    return json.dumps(content)
+
+
+def _expand_panel(panel: dict[str, Any]) -> None:
+    panel["datasource"] = _SOURCE
+    panel["fieldConfig"] = {"defaults": {"min": 0, **panel.pop("field")}, "overrides": []}
+    panel["targets"] = [
+        {
+            "refId": chr(ord("A") + number),
+            "expr": query,
+            "legendFormat": "{{juju_model}} " + legend,
+            "instant": panel["type"] == "stat",
+        }
+        for number, (legend, query) in enumerate(panel.pop("queries").items())
+    ]

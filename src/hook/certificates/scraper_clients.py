@@ -105,5 +105,5 @@ def render_files(topology: dict[str, str], urls: Mapping[str, str], port: int) -
         "prometheus.yml": yaml.safe_dump(config, sort_keys=False),
         "targets.json": json.dumps(targets, indent=2) + "\n",
         "alerts.yml": yaml.safe_dump(cos.alert_rules(topology, "etcd"), sort_keys=False),
-        "dashboard.json": cos.DASHBOARD.read_text(),
+        "dashboard.json": cos.dashboard(),
     }

@@ -1,9 +1,6 @@
-"""One Prometheus monitors two applications. Each test continues the one before."""
+"""One Prometheus monitors two applications."""
 
 from __future__ import annotations
-
-import json
-import math
 
 import bucket
 import prometheus
@@ -11,25 +8,11 @@ import pytest
 import release
 from cluster_under_test import Cluster, eventually
 
-from relations import cos
+from support import monitoring
 
 pytestmark = pytest.mark.minijuju
 
-DASHBOARD = json.loads(cos.DASHBOARD.read_text())
 STARTED = "systemctl show etcd --property=InvocationID"
-
-
-def default_view(target: dict) -> str:
-    """Return a panel's query as Grafana sends it while every variable is `All`."""
-    query = target["expr"]
-    for variable in DASHBOARD["templating"]["list"][1:]:
-        assert variable["current"]["value"] == "$__all"
-        query = query.replace(f"${variable['name']}", variable["allValue"])
-    return query
-
-
-def read_top_row(server) -> dict[str, float]:
-    return server.values(default_view(DASHBOARD["panels"][0]["targets"][0]), "juju_application")
 
 
 @pytest.fixture(scope="module")
@@ -40,8 +23,9 @@ def server(juju, etcd_charm, tmp_path_factory):
         juju.deploy(etcd_charm, app, num_units=units)
         bucket.use(juju, address, app)
     clusters = [Cluster(juju, app).wait_healthy(units) for app, units in sizes.items()]
-    with prometheus.running(prometheus.configure(tmp_path_factory.mktemp("p"), *clusters)) as it:
-        eventually(lambda: read_top_row(it) == sizes, every=5)
+    serving = "sum by (juju_application) (etcd_server_has_leader)"
+    with monitoring.running(prometheus.configure(tmp_path_factory.mktemp("p"), *clusters)) as it:
+        eventually(lambda: it.values(serving, "juju_application") == sizes, every=5)
         yield it
 
 
@@ -66,25 +50,4 @@ def test_routine_operations_fire_no_alert(juju, server, tmp_path):
     assert {r["health"] for group in server.get("rules")["groups"] for r in group["rules"]} == {
         "ok"
     }
-
-
-def test_every_panel_shows_each_application(juju, server):
-    for app in ("etcd", "single"):  # Without a recent write, there is no commit time to show.
-        Cluster(juju, app).put("key", "value")
-    committed = "rate(etcd_disk_backend_commit_duration_seconds_count[3m]) > 0"
-    eventually(lambda: len(server.query(committed)) == 4, every=5)
-    missing = []
-    for panel in DASHBOARD["panels"]:
-        for target in panel["targets"]:
-            found = server.query(default_view(target))
-            finite = [each["metric"] for each in found if math.isfinite(float(each["value"][1]))]
-            wanted = {"etcd"} if "peer_round_trip" in target["expr"] else {"etcd", "single"}
-            if {labels.get("juju_application") for labels in finite} != wanted:
-                missing.append((panel["title"], target["refId"], found))
-    assert missing == []
     assert len(server.query("process_start_time_seconds")) == 4, "EtcdLeaderChanges needs this"
-
-
-def test_dead_cluster_is_in_the_default_view(juju, server):
-    Cluster(juju, "single").kill("single/0")
-    eventually(lambda: read_top_row(server) == {"etcd": 3, "single": 0}, every=5)
