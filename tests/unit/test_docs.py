@@ -93,9 +93,9 @@ def test_runbooks_match_the_alerts():
     assert sorted(sections) == sorted(rule["alert"] for rule in RULES)
 
 
-def test_alerts_link_to_their_runbooks():
-    links = {rule["alert"]: rule["annotations"].get("runbook_url") for rule in RULES}
-    assert links == {name: f"{RUNBOOKS}#{name.lower()}" for name in links}
+def test_runbooks_in_the_charm_are_current():
+    stored = reference.RUNBOOKS.read_text()
+    assert stored == reference.render_runbooks(), "run .venv/bin/python scripts/reference.py"
 
 
 def test_minijuju_traps_page_lists_every_numbered_test():

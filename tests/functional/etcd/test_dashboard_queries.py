@@ -61,7 +61,6 @@ class Unit:
         standby: the unit is a standby that is this many seconds behind.
     """
 
-    remote: str = "remote"
     lag: float | None = None
     archives_until: int = END
     restored: int = END + 1
@@ -72,7 +71,7 @@ class Unit:
     def pages(self, minute: int) -> dict[int, str]:
         now = 60.0 * minute
         config = keeper_config.build(
-            remote=self.remote, interval=86400.0, archive_interval=10.0 * bool(self.lag), units=1
+            remote="remote", interval=86400.0, archive_interval=10.0 * bool(self.lag), units=1
         )
         config = replace(config, generation=1 + (minute >= self.restored))
         status = keeper_config.healthy_status(now, newest_at=60.0, verified_at=60.0)

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import base64
 import http.client
-import lzma
 import re
 import socket
 import ssl
@@ -27,6 +25,7 @@ LATER = {
     "etcd_archive_interval_seconds",
     "etcd_archive_lag_seconds",
     "etcd_archive_proven_age_seconds",
+    "etcd_archive_window_seconds",
     "etcd_backup_copy_age_seconds",
     "etcd_backup_last_error",
     "etcd_charm_data_check_problem",
@@ -116,7 +115,7 @@ def test_rules_and_dashboard_use_exported_metrics(cluster, three):
     there = set(re.findall(r"^([a-z_]\w+)[ {]", text, re.MULTILINE))
     rules = cos.alert_rules(TOPOLOGY, "etcd")["groups"]
     wanted = [rule["expr"] for group in rules for rule in group["rules"]]
-    wanted.append(lzma.decompress(base64.b64decode(cos.dashboard())).decode())
+    wanted.append(cos.dashboard())
     named = {name for each in wanted for name in re.findall(r"\b([a-z]+_\w+)\{", each)}
     assert named - there <= LATER
 

@@ -14,6 +14,7 @@ import pytest
 import yaml
 
 from backup import keeper_files
+from backup.archiver_status import ArchiverStatus
 from cluster.model.view import Fault
 from keeper import exporter, metrics
 from keeper.monitor import Reachability
@@ -32,8 +33,8 @@ STATUS = keeper_config.healthy_status(NOW, count=4, unchanged_at=NOW - 60)
 SEEN = metrics.EtcdMetrics("etcd_server_has_leader 1\n", 3, 1, {"CORRUPT": 0, "NOSPACE": 2})
 
 
-def page(config=CONFIG, status=STATUS, seen=SEEN) -> dict[str, float]:
-    text = metrics.render(config, status, seen, NOW)
+def page(config=CONFIG, status=STATUS, seen=SEEN, archived=None) -> dict[str, float]:
+    text = metrics.render(config, status, seen, NOW, archived=archived)
     lines = [line for line in text.splitlines() if not line.startswith("#")]
     return {name: float(value) for name, _, value in (line.rpartition(" ") for line in lines)}
 
@@ -55,6 +56,40 @@ def test_metrics_match_keeper_status():
     assert 'etcd_charm_certificate_left_ratio{certificate="client"}' not in found
     assert found['etcd_charm_alarms{alarm="NOSPACE"}'] == 2
     assert found["etcd_server_has_leader"] == 1
+
+
+@pytest.mark.parametrize(
+    ("archive", "seconds", "revisions"),
+    [
+        (ArchiverStatus(), 60, 10),
+        (ArchiverStatus(at=NOW - 1, head=9, stored=9), 1, 0),
+        (ArchiverStatus(at=NOW, head=9, stored=7, waiting_since=NOW - 7), 7, 2),
+        (ArchiverStatus(at=NOW, head=99, stored=7, waiting_since=NOW - 900), 60, 10),
+        (ArchiverStatus(at=NOW, head=9, stored=7), 60, 2),
+        (ArchiverStatus(at=NOW, gap_end=STATUS.newest_revision + 1), 60, 10),
+    ],
+    ids=["none", "complete", "behind", "behind the backup", "starting", "gap"],
+)
+def test_unsaved_writes_count_the_archive(archive, seconds, revisions):
+    found = page(archived=archive)
+    assert found["etcd_charm_saved_timestamp_seconds"] == NOW - seconds
+    assert found["etcd_charm_unsaved_revisions"] == revisions
+
+
+@pytest.mark.parametrize(
+    "changes", [{"status": keeper_files.Status()}, {"config": replace(CONFIG, remote="")}]
+)
+def test_nothing_is_saved_without_a_backup(changes):
+    found = page(**changes, archived=ArchiverStatus(at=NOW))
+    assert found["etcd_charm_saved_timestamp_seconds"] == 0
+    assert found["etcd_charm_unsaved_revisions"] == math.inf
+
+
+@pytest.mark.parametrize("name", ["etcd_backup_revision_lag", "etcd_charm_unsaved_revisions"])
+def test_count_of_revisions_is_never_negative_or_guessed(name):
+    assert page(status=replace(STATUS, newest_revision=STATUS.revision + 59))[name] == 0
+    assert name not in page(status=replace(STATUS, revision=0))
+    assert name not in page(status=replace(STATUS, role="blind"))
 
 
 def test_unreachable_member_is_exported():

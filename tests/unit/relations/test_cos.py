@@ -98,7 +98,7 @@ def test_rules_select_only_this_application():
         assert all(matchers in selector for selector in selectors)
         assert rule["labels"].items() >= {**TOPOLOGY, "juju_charm": "etcd"}.items()
         assert rule["labels"]["severity"] in ("info", "warning", "critical")
-        assert set(rule["annotations"]) == {"summary", "description", "runbook_url"}
+        assert set(rule["annotations"]) >= {"summary", "description", "runbook"}
 
 
 def test_rules_and_dashboard_use_real_metrics():
@@ -120,7 +120,7 @@ def test_rules_and_dashboard_use_real_metrics():
     )
     known = set(re.findall(r"^# TYPE (\w+)", page, re.MULTILINE))
     texts = [rule["expr"] for rule in rules()]
-    texts.append(lzma.decompress(base64.b64decode(cos.dashboard())).decode())
+    texts.append(cos.dashboard())
     named = {name for text in texts for name in re.findall(r"etcd_(?:charm|backup)_\w+", text)}
     assert named
     assert named <= known
