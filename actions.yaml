@@ -657,6 +657,11 @@ create-backup:
       description: |
         Take over the backup folder of an application that is permanently gone. This application's
         backup-retention may then delete all backups in it, including those listed as foreign.
+    stop-owner:
+      type: boolean
+      default: false
+      description: |
+        With take-over, take the folder even if its owner is running. That ends the owner's backups.
     start-over:
       type: boolean
       default: false

@@ -336,7 +336,8 @@ class Config(msgspec.Struct, frozen=True):
         restore = self.restored_from, self.owner_wrote_at
         retention = RetentionOptions(self.retention, self.archive_retention)
         refused = self.keeps_local_snapshots  # The options are then not the operator's.
-        return Claimant(*identity, *restore, self.generation, None if refused else retention)
+        options = None if refused else retention, self.interval <= 0
+        return Claimant(*identity, *restore, self.generation, *options)
 
     @property
     def tls(self) -> pem_files.TLSFiles:

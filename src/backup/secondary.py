@@ -77,4 +77,5 @@ def merge_listings(primary: Listing, copy: Listing) -> Listing:
         secondary_only=frozenset(manifest.id for manifest in alone),
         encryption={**copy.encryption, **primary.encryption},
         unreadable=primary.unreadable | copy.unreadable,
+        move=primary.move if primary.manifests else primary.move or copy.move,
     )

@@ -11,6 +11,7 @@ from backup import keeper_files, keeper_status
 from backup.catalog.signing import Keys
 from backup.remote.settings import RemoteSettings
 from etcd.server import service
+from keeper import left_folder
 from machine import files, processes, sandbox, state_file, systemd
 from machine.state_file import StateFile
 
@@ -66,6 +67,7 @@ def ensure(
     """
     for path in (keeper_files.CONFIG.path.parent, keeper_status.FILE.path.parent):
         files.ensure_dir(path)
+    left_folder.record_move(config.folder, settings, copy)
     _write_settings(keeper_files.REMOTE, settings)
     _write_settings(keeper_files.CHOSEN, None if chosen == settings else chosen)
     _write_settings(keeper_files.COPY, copy)

@@ -142,12 +142,18 @@ class Operations(msgspec.Struct, frozen=True):
         )
 
     def create(
-        self, say: Callable[[str], None], *, take_over: bool = False, start_over: bool = False
+        self,
+        say: Callable[[str], None],
+        *,
+        take_over: bool = False,
+        stop_owner: bool = False,
+        start_over: bool = False,
     ) -> Manifest:
         """Take a backup now.
 
         `say` receives progress messages. With `take_over`, become the owner of the folder and of
-        all backups in it. With `start_over`, accept a folder that has lost its backups.
+        all backups in it, and with `stop_owner` even if its owner is running. With `start_over`,
+        accept a folder that has lost its backups.
 
         Raises:
             BackupError: there is no cluster, another application owns the folder, or the folder
@@ -161,19 +167,18 @@ class Operations(msgspec.Struct, frozen=True):
         with self.cluster.client() as client:
             cluster_id = client.members(linearizable=False).cluster_id
             listing = catalog.read()
-            known = {*listing.cluster_ids, cluster_id} if take_over else ()
-            if take_over:
-                owner = self.claimant.to_owner(cluster_id, known, listing)
-                listing = structs.replace(listing, owner=owner)
             stored = self._gather(listing)
             if start_over:
                 stored = structs.replace(stored, memory=Remembered())
-            found = assess(stored, self.claimant, cluster_id, known)
+            found = assess(stored, self.claimant, cluster_id)
+            before = found
+            if take_over:
+                found = found.take_over(stop_owner=stop_owner)
             self._check_may_back_up(client, found)
+            if self.copy and (take_over or start_over):
+                self._claim_copy(before, take_over=take_over, stop_owner=stop_owner)
             if self.claimant.application and (take_over or not found.is_claimed):
                 catalog.write_owner(found.owner_record)
-            if self.copy and (take_over or start_over):
-                self._claim_copy(cluster_id, take_over=take_over)
             taken = create.create_backup(
                 client,
                 self.cluster,
@@ -211,7 +216,7 @@ class Operations(msgspec.Struct, frozen=True):
                 tips += reverted.read_archive_tips(primary, found.cluster_id, self.keys, folder)
         return tips
 
-    def _claim_copy(self, cluster_id: int, *, take_over: bool) -> None:
+    def _claim_copy(self, primary: Assessment, *, take_over: bool, stop_owner: bool) -> None:
         """Become the owner of the secondary remote's folder, if it is empty or taken over."""
         catalog = self._catalog(self.copy)
         try:
@@ -220,8 +225,16 @@ class Operations(msgspec.Struct, frozen=True):
             if take_over:
                 raise
             return  # The keeper reports a secondary remote that fails.
-        if take_over or not (copies.has_owner_file or copies.manifests):
-            catalog.write_owner(self.claimant.to_owner(cluster_id, copies.cluster_ids, copies))
+        if not take_over and (copies.has_owner_file or copies.manifests):
+            return
+        # Only the primary remote has heartbeats, so it shows sooner that their owner is gone.
+        shared = bool(copies.cluster_ids & primary.listing.cluster_ids)
+        stored = Stored(self.folder, copies, has_keys=bool(self.keys), secondary=True)
+        found = assess(stored, self.claimant, primary.cluster_id)
+        found = found.take_over(stop_owner=stop_owner or shared)
+        if not found.is_owner:
+            raise BackupError(f"No backup was taken. On the secondary remote, {found.denial}")
+        catalog.write_owner(found.owner_record)
 
     def assess(self, cluster_name: str = "", *, with_archive: bool = False) -> Assessment:
         """Read both remotes, and assess this cluster's folder, or the folder `cluster_name`.
@@ -259,13 +272,14 @@ class Operations(msgspec.Struct, frozen=True):
     def recovery_points(self, cluster_name: str = "") -> RecoveryPoints:
         """Return what can be restored from a folder, and its problems. See `assess`."""
         found = self.assess(cluster_name, with_archive=True)
-        listing = found.listing
-        if not cluster_name:
-            return self._add_problems(found)
-        if not listing.manifests and not listing.primary_error:
-            problems = (self.describe_empty(cluster_name), *listing.problems)
-            listing = structs.replace(listing, problems=problems)
-        return structs.replace(found.points, listing=listing)
+        points = found.points if cluster_name else self._add_problems(found)
+        listing = points.listing
+        problems = listing.problems
+        if listing.move:
+            problems = (listing.move.description, *problems)
+        elif cluster_name and not listing.manifests and not listing.primary_error:
+            problems = (self.describe_empty(cluster_name), *problems)
+        return structs.replace(points, listing=structs.replace(listing, problems=problems))
 
     def _add_problems(self, found: Assessment) -> RecoveryPoints:
         """Return the recovery points, with what retention and the assessment have to report."""

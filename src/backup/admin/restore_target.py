@@ -66,7 +66,8 @@ class RestoreTarget(msgspec.Struct, frozen=True):
         later = self.later_revisions
         if self.is_newest:
             until = manifest.format_time(max(listing.time_of(plan.base), plan.archived_until))
-            what += f", the newest on the remote, with every write up to {until}"
+            where = "in this folder" if listing.move else "on the remote"
+            what += f", the newest {where}, with every write up to {until}"
             # A lost cluster may have had later writes, and a reverted one has reused revisions.
             later = later if later and plan.base.cluster_id not in listing.reverted else None
         elif self.at is not None:
@@ -78,6 +79,7 @@ class RestoreTarget(msgspec.Struct, frozen=True):
             f"built from backup {plan.description}",
             *self.auth.remarks(plan.base),
             self.fallback,
+            listing.move.description if listing.move else "",
         )
         return "; ".join(filter(None, parts))
 

@@ -19,7 +19,7 @@ from backup.catalog import owner as catalog_owner
 from backup.catalog import pins as catalog_pins
 from backup.catalog import signing
 from backup.catalog.manifest import Manifest
-from backup.catalog.owner import Heartbeat
+from backup.catalog.owner import Heartbeat, Move
 from backup.catalog.pins import BackupPin
 from backup.catalog.signing import Keys
 from backup.remote import lsjson
@@ -32,9 +32,10 @@ if TYPE_CHECKING:
 
 SNAPSHOTS = "snapshots"
 LEFTOVER_AGE = 86400.0  # seconds after which a file without a manifest counts as a failed upload
+_MOVE_DELAY = 60.0  # seconds for which a keeper may still write to a folder that was left
 _MAX_PROBLEMS = 50  # further problems are only counted
-# The temporary name of owner.json or heartbeat.json during its upload.
-_PARTIAL_OWNER = re.compile(r"((?:owner|heartbeat)\.json)(\.[0-9a-z.]{1,60}\.partial)")
+# The temporary name of owner.json and its like during its upload.
+_PARTIAL_OWNER = re.compile(r"((?:owner|heartbeat|moved)\.json)(\.[0-9a-z.]{1,60}\.partial)")
 REVERTED = "reverted-{:x}"  # the name of the object that puts a cluster ID in `Listing.reverted`
 _UNDECRYPTABLE = "it needs an earlier passphrase, in the field previous of backup-passphrase"
 _REVERTED = re.compile(r"reverted-([0-9a-f]{1,16})")
@@ -83,6 +84,7 @@ class Listing(records.PartlyCompared, frozen=True, dict=True):
         encryption: how each backup is encrypted, by ID, if that differs from new backups.
         owner_is_outdated: owner.json is not encrypted like new objects. Nothing else would
             replace it, so its owner must write it again.
+        move: where the backups continue, if the folder was left and has not been used since.
     """
 
     NOT_COMPARED = ("listed_at", "stored_ids", "signers", "written_at")
@@ -113,6 +115,7 @@ class Listing(records.PartlyCompared, frozen=True, dict=True):
     forked: frozenset[str] = frozenset()
     encryption: Mapping[str, Encryption] = msgspec.field(default_factory=dict[str, Encryption])
     owner_is_outdated: bool = False
+    move: Move | None = None
 
     def signer_of(self, manifest: Manifest) -> str:
         """Return the name of the key that a backup claims to be signed with, or ""."""
@@ -290,6 +293,7 @@ def build_listing(
     claimed = objects.pop(catalog_owner.FILE, None)
     beat = objects.pop(catalog_owner.HEARTBEAT_FILE, None)
     heartbeat = beat and Heartbeat.from_json(texts.get(beat.name, ""), beat.modified or now)
+    objects.pop(catalog_owner.MOVE_FILE, None)
     found: list[Manifest] = []
     problems: list[str] = []
     unread: list[str] = []
@@ -372,7 +376,16 @@ def build_listing(
         written_at=written_at,
         encryption=_find_outdated(objects),
         owner_is_outdated=claimed is not None and claimed.encryption is not Encryption.CURRENT,
+        move=_read_move(texts, max([heartbeat.at if heartbeat else 0.0, *times.values()])),
     )
+
+
+def _read_move(texts: Mapping[str, str], used_at: float) -> Move | None:
+    """Return `Listing.move`. `used_at` is the time of the last backup or heartbeat."""
+    with contextlib.suppress(ValueError):
+        move = Move.from_json(texts.get(catalog_owner.MOVE_FILE, ""))
+        return move if used_at <= move.at + _MOVE_DELAY else None
+    return None
 
 
 def _find_outdated(objects: Mapping[str, lsjson.RemoteObject]) -> dict[str, Encryption]:

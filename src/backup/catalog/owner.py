@@ -1,4 +1,4 @@
-"""The files that name the owner of a folder of backups, and show that it is still running."""
+"""The files that name a folder's owner, show that it is running, or say where it went."""
 
 from __future__ import annotations
 
@@ -14,6 +14,8 @@ FILE = "owner.json"
 # A separate file, because some stores overwrite in place. An interrupted heartbeat must not
 # damage the owner's record, which would stop the backups.
 HEARTBEAT_FILE = "heartbeat.json"
+MOVE_FILE = "moved.json"
+FOLDER_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*(/[A-Za-z0-9][A-Za-z0-9._-]*)*")
 
 
 class RetentionOptions(msgspec.Struct, frozen=True):
@@ -103,6 +105,54 @@ class Heartbeat(msgspec.Struct, frozen=True):
             return cls(stored_at)
 
 
+class Move(msgspec.Struct, frozen=True):
+    """Says where the backups of a folder that was left continue.
+
+    Attributes:
+        at: the Unix time at which the folder was left.
+        folder: the new folder.
+        remote: the new remote's location, or "" if it is the same remote.
+        place: the `FolderMemory.name` of the new folder.
+    """
+
+    at: float
+    folder: str
+    remote: str = ""
+    place: str = ""
+
+    @property
+    def description(self) -> str:
+        """When the folder was left, and for where, for messages."""
+        remote = f" of the remote {self.remote}" if self.remote else ""
+        return (
+            f"this folder was left at {manifest.format_time(self.at)}, and the backups continue "
+            f"in the folder {self.folder}{remote}"
+        )
+
+    def advise(self, application: str) -> str:
+        """Return `description`, and how an application can follow the backups."""
+        command = f"`juju config {application} cluster-name={self.folder}`"
+        first = "configure that remote, and " if self.remote else ""
+        return f"{self.description}. To use those, {first}run {command}"
+
+    def to_json(self) -> str:
+        """Return the document as it is stored on the remote."""
+        return manifest.dump_document(_MOVE.to_object(self))
+
+    @classmethod
+    def from_json(cls, text: str) -> Move:
+        """Parse the document. Raise `ValueError` if it is malformed or has an unknown format."""
+        return _MOVE.read(manifest.load_document(text))
+
+
+_MOVE = codec.Codec(
+    Move,
+    {
+        "at": codec.Form(maximum=manifest.MAX_TIMESTAMP),
+        "folder": codec.Form(FOLDER_NAME),
+        "remote": codec.Form(sanitize=True, max_length=256),
+    },
+)
 _HEARTBEAT = codec.Codec(Heartbeat, otherwise=codec.Form(maximum=manifest.MAX_TIMESTAMP))
 _OWNER = codec.Codec(
     FolderOwner,

@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import contextlib
 import pathlib
-import re
 import tempfile
 import time
 from typing import TYPE_CHECKING
@@ -36,9 +35,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Sequence
 
 _ID = "????????T??????Z-g*-r*-??????"  # a backup ID as an rclone filter pattern
-_OWNER_FILES = (catalog_owner.FILE, catalog_owner.HEARTBEAT_FILE)
+_OWNER_FILES = (catalog_owner.FILE, catalog_owner.HEARTBEAT_FILE, catalog_owner.MOVE_FILE)
 _METADATA_FILES = f"{{{','.join(_OWNER_FILES)},{_ID}.json,{_ID}{pins.SUFFIX}}}"
-_FOLDER = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*(/[A-Za-z0-9][A-Za-z0-9._-]*)*")
 
 
 def folder(
@@ -50,7 +48,7 @@ def folder(
         ValueError: `cluster_name` contains characters that not every store accepts.
     """
     if cluster_name:
-        if not _FOLDER.fullmatch(cluster_name):
+        if not catalog_owner.FOLDER_NAME.fullmatch(cluster_name):
             raise ValueError(
                 f"cluster-name {quote(cluster_name)} is invalid. Use letters, digits, '.', '_' "
                 "and '-', with '/' between names, and start each name with a letter or digit"
@@ -172,10 +170,9 @@ class Catalog:
         self._snapshots.put_bytes(f"{manifest.id}.json", text.encode())
 
     def read_owner(self) -> catalog_owner.FolderOwner | None:
-        """Return the folder's owner, or None if `owner.json` cannot be read for any reason."""
-        with contextlib.suppress(RemoteError, ValueError):
-            text = self._snapshots.get_bytes(catalog_owner.FILE).decode()
-            return catalog_owner.FolderOwner.from_json(text)
+        """Return the folder's owner, or None if the folder cannot be read or names none."""
+        with contextlib.suppress(RemoteError):
+            return self.read().owner
         return None
 
     def write_owner(self, owner: catalog_owner.FolderOwner) -> None:
@@ -185,6 +182,10 @@ class Catalog:
     def write_heartbeat(self, heartbeat: catalog_owner.Heartbeat) -> None:
         """Record that the folder's owner is running."""
         self._snapshots.put_bytes(catalog_owner.HEARTBEAT_FILE, heartbeat.to_json().encode())
+
+    def write_move(self, move: catalog_owner.Move) -> None:
+        """Record where this folder's backups continue."""
+        self._snapshots.put_bytes(catalog_owner.MOVE_FILE, move.to_json().encode())
 
     def mark_reverted(self, cluster_id: int) -> None:
         """Record that a cluster went back in time. Only the object's name is ever read."""

@@ -11,7 +11,10 @@ also writes a heartbeat to the folder. The owner counts as gone if it has writte
 restore, and has missed two heartbeats. Once it has written after the restore, only the operator
 can move the folder: a later outage of the owner changes nothing.
 
-`backup.continuity.assessment` is the only caller of `find_access`.
+An application whose backups are off is probably a drill. It keeps a folder of its own, or of an
+earlier namesake, for backups on demand. It never gets another application's folder.
+
+`backup.continuity.assessment` is the only caller of `find_access` and `refuse_take_over`.
 """
 
 from __future__ import annotations
@@ -22,7 +25,7 @@ import msgspec
 
 from backup.catalog import inheritance, manifest
 from backup.catalog.listing import Listing
-from backup.catalog.owner import FolderOwner, RetentionOptions
+from backup.catalog.owner import FolderOwner, Move, RetentionOptions
 from values import juju_run
 
 if TYPE_CHECKING:
@@ -49,6 +52,7 @@ class Claimant(msgspec.Struct, frozen=True):
         generation: the number of the application's current generation.
         retention: its retention options, or None while any option is refused. Nothing expires
             then.
+        backups_off: it takes no scheduled backups.
     """
 
     application: str = ""
@@ -59,6 +63,7 @@ class Claimant(msgspec.Struct, frozen=True):
     owner_wrote_at: int = 0
     generation: int = 0
     retention: RetentionOptions | None = None
+    backups_off: bool = False
 
     def to_owner(
         self, cluster_id: int, clusters: Iterable[int] = (), listing: Listing | None = None
@@ -84,10 +89,12 @@ class FolderAccess(msgspec.Struct, frozen=True):
         clusters: the IDs of the clusters whose backups are this application's. Those that it
             inherits count only once it may write.
         denial: why it may not write or delete anything, or "" if it may.
+        is_successor: the folder is that of an earlier application with the same name.
     """
 
     clusters: frozenset[int]
     denial: str = ""
+    is_successor: bool = False
 
 
 def find_access(
@@ -114,14 +121,40 @@ def find_access(
         return FolderAccess(own | source | _recorded_clusters(listing.owner))
     new_folder = name_new_folder(claimant.application, folder, cluster_id)
     restored_here = _owner_cluster(listing) in source or (named and source & listing.cluster_ids)
-    if claimant.continues and restored_here:
-        # A model has one application of each name, so a namesake has been removed.
-        denial = "" if named else _describe_living_owner(claimant, listing, folder, new_folder)
-        return FolderAccess(own if denial else own | source, denial)
+    restored_here = restored_here and claimant.continues
+    if restored_here and named:  # A model has one application of each name, so the owner is gone.
+        return FolderAccess(own | source)
     # Advise a restore only if `latest` would choose the namesake's data, and not our own.
     if named and listing.manifests and not listing.signed and not secondary:
-        return FolderAccess(own, _describe_namesake(claimant.application, new_folder))
-    return FolderAccess(own, _describe_foreign(claimant, _name_owner(listing, folder), new_folder))
+        denial = _describe_namesake(claimant.application, listing.move, new_folder)
+    elif claimant.backups_off:
+        denial = _describe_reader(listing, folder, new_folder)
+    elif restored_here:
+        denial = _describe_living_owner(claimant, listing, folder, new_folder)
+    else:
+        denial = _describe_foreign(claimant, listing, _name_owner(listing, folder), new_folder)
+    return FolderAccess(own if denial else own | source, denial, is_successor=named)
+
+
+def refuse_take_over(
+    claimant: Claimant, listing: Listing, folder: str, cluster_id: int, *, stop_owner: bool
+) -> str:
+    """Return why an application may not take another one's folder over, or "" if it may.
+
+    With `stop_owner`, the operator accepts that the owner may still be running.
+    """
+    named = _is_named_after(claimant, listing, folder)
+    new_folder = name_new_folder(claimant.application, folder, cluster_id)
+    if claimant.backups_off and not named:
+        return _describe_reader(listing, folder, new_folder)
+    if named or stop_owner or _is_gone(listing):
+        return ""
+    return (
+        f"{_name_owner(listing, folder)}, which may still be running. Taking the folder would end "
+        f"its backups. To use another folder, run {new_folder}. If the owner is gone, try again "
+        f"after {manifest.format_time(gone_at(listing))}. Only the parameter stop-owner takes the "
+        "folder from a running application"
+    )
 
 
 def find_family(listing: Listing, cluster_id: int) -> frozenset[int]:
@@ -159,6 +192,10 @@ def gone_at(listing: Listing) -> float:
         period = min(abs(newest - previous), _MAX_INTERVAL)
     backup = listing.newest.duration if listing.newest else 0.0  # a backup delays the heartbeat
     return min(listing.last_written + 2 * (period + backup) + _MARGIN, manifest.MAX_TIMESTAMP)
+
+
+def _is_gone(listing: Listing) -> bool:
+    return not listing.last_written or listing.listed_at >= gone_at(listing)
 
 
 def _is_named_after(claimant: Claimant, listing: Listing, folder: str) -> bool:
@@ -226,11 +263,21 @@ def _parse_id(text: str) -> int:
         return 0
 
 
-def _describe_namesake(application: str, new_folder: str) -> str:
+def _describe_namesake(application: str, move: Move | None, new_folder: str) -> str:
+    found = f"the remote has backups of an earlier application named {application}"
+    if move:
+        return f"{found}, but {move.advise(application)}. To start afresh, run {new_folder}"
     preview = juju_run.quoted(application, "restore time=latest dry-run=true")
     return (
-        f"the remote has backups of an earlier application named {application}. To restore them, "
-        f"start with {preview}. To keep them and start afresh, run {new_folder}"
+        f"{found}. To restore them, start with {preview}. To keep them and start afresh, run "
+        f"{new_folder}"
+    )
+
+
+def _describe_reader(listing: Listing, folder: str, new_folder: str) -> str:
+    return (
+        f"{_name_owner(listing, folder)}. This application's backups are off, so it only reads "
+        f"there. To store its own backups in another folder, run {new_folder}"
     )
 
 
@@ -240,29 +287,29 @@ def _describe_living_owner(
     """Return why the restored backup's owner may still be running, or "" if it is gone."""
     if 0 < claimant.owner_wrote_at < listing.last_written:
         cause = f"{_name_owner(listing, folder)}, which has written there since the restore"
-        return _describe_foreign(claimant, cause, new_folder)
-    deadline = gone_at(listing)
-    if listing.listed_at >= deadline:
+        return _describe_foreign(claimant, listing, cause, new_folder)
+    if _is_gone(listing):
         return ""
     return (
         f"{_name_owner(listing, folder)}, which may still be running. If it writes nothing more, "
-        f"this application takes the folder over at {manifest.format_time(deadline)}. To take it "
-        f"over now, run {_take_over(claimant)}"
+        f"this application takes the folder over at {manifest.format_time(gone_at(listing))}"
     )
 
 
-def _describe_foreign(claimant: Claimant, cause: str, new_folder: str) -> str:
-    return (
+def _describe_foreign(claimant: Claimant, listing: Listing, cause: str, new_folder: str) -> str:
+    message = (
         f"{cause}, so this application does not write or delete backups there. To use another "
-        f"folder, run {new_folder}. If the owner is permanently gone, and its backups may expire, "
-        f"run {_take_over(claimant)}"
+        f"folder, run {new_folder}"
+    )
+    named = listing.owner is not None and claimant.has_name_of(listing.owner)
+    if not (named or _is_gone(listing)):
+        return message
+    take_over = juju_run.quoted(claimant.application, "create-backup take-over=true")
+    return (
+        f"{message}. If the owner is permanently gone, and its backups may expire, run {take_over}"
     )
 
 
 def _name_owner(listing: Listing, folder: str) -> str:
     whose = listing.owner.description if listing.owner else "another cluster"
     return f"the folder {folder} on the remote belongs to {whose}"
-
-
-def _take_over(claimant: Claimant) -> str:
-    return juju_run.quoted(claimant.application, "create-backup take-over=true")

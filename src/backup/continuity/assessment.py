@@ -5,6 +5,7 @@ snapshots, and what this unit remembers of the folder. Its result answers these 
 
 - Whose is each backup, and may this application write here? See `backup.catalog.write_access`.
 - Which backups are sound? One that is damaged or in doubt is restored only by its ID.
+- Was the folder left? Then its backups are not the newest ones. See `Listing.move`.
 - What continues what? Segments of another history are left out of the recovery points.
 - Does the archive have a gap that only a new backup can close?
 
@@ -69,6 +70,7 @@ class Assessment(msgspec.Struct, frozen=True, dict=True):
         mismatch: `missing.CAUSE` or `reverted.CAUSE` if that is the reason, or "". The application
             then still owns the folder.
         forked: the IDs of the clusters of which the two remotes hold different histories.
+        is_successor: see `write_access.FolderAccess`.
     """
 
     stored: Stored
@@ -79,6 +81,7 @@ class Assessment(msgspec.Struct, frozen=True, dict=True):
     denial: str = ""
     mismatch: str = ""
     forked: frozenset[int] = frozenset()
+    is_successor: bool = False
 
     @property
     def listing(self) -> Listing:
@@ -89,6 +92,35 @@ class Assessment(msgspec.Struct, frozen=True, dict=True):
     def is_owner(self) -> bool:
         """Whether the folder is this application's, even if it does not match the cluster."""
         return not self.denial or bool(self.mismatch)
+
+    @property
+    def may_record_move(self) -> bool:
+        """Whether the application, when it leaves the folder, may say there where it went.
+
+        One that leaves another application's folder does not continue those backups.
+        """
+        used = self.listing.has_owner_file or bool(self.listing.manifests)
+        ours = self.is_owner or (self.is_successor and not self.claimant.backups_off)
+        return used and ours and self.mismatch != missing.CAUSE
+
+    def take_over(self, *, stop_owner: bool) -> Assessment:
+        """Return the assessment with the folder and all its backups as the application's.
+
+        It has a `denial` if that is not allowed. See `write_access.refuse_take_over`.
+        """
+        listing = self.stored.listing
+        claimant = self.claimant
+        if not self.is_owner and (
+            refusal := write_access.refuse_take_over(
+                claimant, listing, self.stored.folder, self.cluster_id, stop_owner=stop_owner
+            )
+        ):
+            return structs.replace(self, denial=refusal)
+        known = {*listing.cluster_ids, self.cluster_id}
+        owned = structs.replace(listing, owner=claimant.to_owner(self.cluster_id, known, listing))
+        return assess(
+            structs.replace(self.stored, listing=owned), claimant, self.cluster_id, known
+        )
 
     @property
     def is_emptied(self) -> bool:
@@ -179,6 +211,8 @@ def assess(
     """Return what the stored backups mean for an application. See `write_access.find_access`."""
     listing = stored.listing
     segments = tuple(stored.segments)
+    if listing.move and listing.move.place == stored.memory.place:
+        listing = structs.replace(listing, move=None)  # Only the store's address has changed.
     access = write_access.find_access(
         claimant, listing, stored.folder, cluster_id, known, secondary=stored.secondary
     )
@@ -206,5 +240,13 @@ def assess(
         denial = missing.describe(stored.memory.location, claimant.application)
     points = RecoveryPoints(listing, segments)
     return Assessment(
-        stored, claimant, cluster_id, points, access.clusters, denial, mismatch, forked
+        stored,
+        claimant,
+        cluster_id,
+        points,
+        access.clusters,
+        denial,
+        mismatch,
+        forked,
+        access.is_successor,
     )

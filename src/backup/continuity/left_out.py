@@ -11,6 +11,7 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Iterator
 
     from backup.catalog.manifest import Manifest
+    from backup.catalog.owner import Move
     from backup.continuity.assessment import Assessment
     from backup.pitr.recovery_points import RebuildPlan
 
@@ -20,15 +21,20 @@ class Newer(NamedTuple):
 
     Attributes:
         snapshot_id: the ID of a local snapshot on `unit`, or "" for what `time=latest` restores.
+        move: the data is in the folder that continues this one. Its revision is unknown.
     """
 
     revision: int
     snapshot_id: str = ""
     unit: str = ""
+    move: Move | None = None
 
 
 def list_newer(found: Assessment, plan: RebuildPlan, damaged: Collection[str]) -> Iterator[Newer]:
-    """Yield the newest stored data and the newest local snapshot, if later than a plan."""
+    """Yield the data that is later than a plan: in another folder, in this one, and on a unit."""
+    if found.listing.move:
+        yield Newer(0, move=found.listing.move)
+        return
     newest = choice.find(found.points, choice.Newest(), damaged)
     if newest and newest.revision > plan.revision:
         yield Newer(newest.revision)

@@ -70,11 +70,13 @@ class Remembered(msgspec.Struct, frozen=True):
         seen: what the folder held, or None if it is not known to have been in use.
         location: the remote, for messages.
         cannot_unmount: the folder is the right place even if it is empty.
+        place: the folder's `FolderMemory.name`.
     """
 
     seen: _Seen | None = None
     location: str = ""
     cannot_unmount: bool = False
+    place: str = ""
 
     def is_lost(self, listing: Listing) -> bool:
         """Return whether new backups could go to the wrong place, such as a bare mount point."""
@@ -119,9 +121,10 @@ class FolderMemory:
     def read(self, location: str) -> Remembered:
         """Return what the file says. `location` names the remote in messages."""
         if not self.is_expected:
-            return Remembered(location=location)
+            return Remembered(location=location, place=self.name)
         seen = self._file.read()
-        return Remembered(seen, location, self._is_object_store and seen.wrapper == self._wrapper)
+        cannot_unmount = self._is_object_store and seen.wrapper == self._wrapper
+        return Remembered(seen, location, cannot_unmount, self.name)
 
     def expect(self) -> None:
         """Record that the folder is in use, without knowing its backups."""

@@ -52,6 +52,12 @@ def refuse_older(node: Node, params: Mapping[str, Any], target: RestoreTarget) -
         "data. Nothing was changed"
     ]
     for each in reversed(target.newer):
+        if move := each.move:
+            command = _preview(node, {"time": "latest", **others, "cluster-name": move.folder})
+            first = "configure that remote, and " if move.remote else ""
+            sentences.append(f"Note that {move.description}")
+            sentences.append(f"To restore the newest data, {first}start with {command}")
+            continue
         where = f"from the snapshot on {each.unit}" if each.unit else "with all that is stored"
         source = {"backup-id": each.snapshot_id} if each.unit else {"time": "latest"}
         command = _preview(node, {**source, **others})

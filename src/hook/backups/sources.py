@@ -142,6 +142,9 @@ class RestoreSources:
         preview = juju_run.quoted(application, "restore time=latest dry-run=true")
         # Suggest starting an empty cluster only if the application has never had a cluster.
         other = _START_EMPTY if self._node.peers.generation() is None else ""
+        if listing.move:
+            advice = listing.move.advise(application)
+            return None, f"the folder {self._folder} lacks the newest backups: {advice}{other}"
         if not listing.manifests and listing.unreadable:
             return None, (
                 f"the folder {self._folder} may hold your data, but its backups cannot be "

@@ -280,17 +280,18 @@ def test_second_application_needs_take_over_to_use_same_folder(cluster: Cluster,
     )
     eventually(lambda: first in second_listing(second), timeout=180)
     said = second.says("second/0", "belongs to", timeout=180)
-    assert "`juju run second/leader create-backup take-over=true --wait=1h`" in said
+    assert "`juju config second cluster-name=shared-" in said
     assert "belongs to" in one_sentence(second.refusal("create-backup"))
     kept = cluster.shell(STORE, f"ls -lR {FOLDER}/shared")
     time.sleep(40)  # Longer than the backup interval.
     assert cluster.shell(STORE, f"ls -lR {FOLDER}/shared") == kept
 
-    taken = second.run("create-backup", wait=180, take_over=True).results["backup"]["id"]
+    result = second.run("create-backup", wait=180, take_over=True, stop_owner=True)
+    taken = result.results["backup"]["id"]
     assert "belongs to application second" in one_sentence(cluster.refusal("create-backup"))
     cluster.juju.config("etcd", {"backup-interval": "30s"})
     said = cluster.says(cluster.leader(), "belongs to application second", timeout=180)
-    assert "`juju run etcd/leader create-backup take-over=true --wait=1h`" in said
+    assert "take-over" not in said
     # With last=1, a scheduled backup of the new owner may already have replaced `taken`.
     backups = json.loads(cluster.run("list-backups", format="json").results["backups"])
     writers = {int(backup["cluster-id"], 16) for backup in backups if backup["id"] >= taken}

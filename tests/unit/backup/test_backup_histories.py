@@ -8,7 +8,6 @@ from __future__ import annotations
 import pytest
 
 from simulation.backups import history, seams
-from simulation.backups.known import KNOWN
 
 BLOCK = 100
 
@@ -20,13 +19,19 @@ BLOCK = 100
 def test_random_histories_keep_invariants(first):
     with seams.installed() as root:
         found = {seed: history.play(root, seed) for seed in range(first, first + BLOCK)}
-    assert not {
-        seed: why for seed, why in found.items() if why and not why.startswith(tuple(KNOWN))
-    }
+    assert not {seed: why for seed, why in found.items() if why}
 
 
-@pytest.mark.xfail(strict=True, reason="delete the row in `KNOWN` once its fault is fixed")
-@pytest.mark.parametrize("violation", KNOWN)
-def test_known_violation_is_fixed(violation):
+@pytest.mark.parametrize(
+    "script",
+    [
+        ("drill", "stop_production", "advice", "advice"),
+        ("drill", "stop_production", "remove_other"),
+        ("twin", "advice", "advice"),
+    ],
+    ids="-".join,
+)
+def test_second_application_leaves_the_folder_alone(script):
     with seams.installed() as root:
-        assert not any(history.play(root, s).startswith(violation) for s in KNOWN[violation])
+        found = {seed: history.play(root, seed, script) for seed in range(10)}
+    assert not {seed: why for seed, why in found.items() if why}

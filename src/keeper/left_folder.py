@@ -1,0 +1,62 @@
+"""Records in a backup folder that the application leaves where its backups continue.
+
+A later application with the old options would otherwise take the old backups for the newest. Only
+the hook that changes the keeper's files knows both places. Each unit tries once, because the old
+remote may be gone for good, and its credentials should not stay on the disk.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from typing import TYPE_CHECKING
+
+from backup import keeper_files
+from backup.catalog.owner import Move
+from backup.continuity.missing import FolderMemory
+from backup.remote import rclone
+from backup.remote.error_map import RemoteError
+from machine import waiting
+
+if TYPE_CHECKING:
+    from backup.remote.settings import RemoteSettings
+
+log = logging.getLogger(__name__)
+
+_TIME_LIMIT = 30.0  # seconds for each remote
+
+
+def record_move(folder: str, primary: RemoteSettings | None, copy: RemoteSettings | None) -> None:
+    """Mark each folder that the keeper still uses, and that these new settings do not name."""
+    config = keeper_files.CONFIG.read()
+    if config is None or primary is None or not config.remote:
+        return
+    places = [_open_memory(each, folder).name for each in (primary, copy) if each]
+    for old in filter(None, (keeper_files.REMOTE.read(), keeper_files.COPY.read())):
+        if _open_memory(old, config.folder).name in places:
+            continue
+        same_remote = _open_memory(old, folder).name in places
+        remote = "" if same_remote else rclone.Remote(primary).location
+        try:
+            with waiting.time_limit(_TIME_LIMIT):
+                _mark(config, old, Move(float(int(time.time())), folder, remote, places[0]))
+        except (RemoteError, OSError, waiting.TimeLimitReached) as error:
+            why = str(error) or "the remote is too slow"
+            log.warning("Cannot record in %s where its backups continue: %s", config.folder, why)
+
+
+def _mark(config: keeper_files.Config, settings: RemoteSettings, move: Move) -> None:
+    # Everyday hooks do not load the code that assesses backups.
+    from backup.continuity.assessment import Stored, assess
+
+    remote = rclone.Remote(settings)
+    catalog = config.catalog(remote)
+    memory = _open_memory(settings, config.folder).read(remote.location)
+    stored = Stored(config.folder, catalog.read(), memory=memory, has_keys=bool(config.keys))
+    found = assess(stored, config.claimant)
+    if found.may_record_move:
+        catalog.write_move(move)
+
+
+def _open_memory(settings: RemoteSettings, folder: str) -> FolderMemory:
+    return FolderMemory(keeper_files.FOLDERS, settings, folder)
