@@ -666,8 +666,8 @@ create-backup:
       type: boolean
       default: false
       description: |
-        Use the backup folder although its earlier backups are missing, and resume scheduled backups.
-        Give this only if you emptied the folder on purpose, and not if its disk is unmounted.
+        Accept that earlier backups are missing. That resumes scheduled backups, and ends the alert
+        about vanished ones. Give this only if they are gone for good, not if a disk is unmounted.
   additionalProperties: false
 
 list-backups:

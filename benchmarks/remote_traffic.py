@@ -135,7 +135,7 @@ class _Run:
         site = self._site
         site.archiving.close()  # Its uploads would be multiplied too.
         catalog = site.config.catalog(site.remote, site.folder / "manifests")
-        self._charge(cost, catalog.read, 6 * _UNITS)
+        self._charge(cost, catalog.read, 30 + 12 * (_UNITS - 1))  # The elected unit lists most.
         beat = Heartbeat(time.time(), write_access.HEARTBEAT)
         self._charge(cost, lambda: catalog.write_heartbeat(beat), _HOUR / write_access.HEARTBEAT)
         checks = _UNITS * _HOUR / primary_link.POLL_INTERVAL

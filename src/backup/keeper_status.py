@@ -23,7 +23,6 @@ _CATCH_UP = 120.0  # seconds after a pause before late backups count as a proble
 # Seconds for which a warning is shown after an etcd client has written to the key that elects the
 # backup unit.
 _TAKEOVER_REPORTED = 86400.0
-_EMPTIED_REPORTED = 7 * 86400.0  # seconds for which `health` says that backups have vanished
 
 
 class LocalStatus(NamedTuple):
@@ -84,7 +83,8 @@ class Status(msgspec.Struct, frozen=True):
         paused_at: the last time at which the state of the cluster prevented backups on this unit,
             for example during a restore or without quorum.
         mismatch: `missing` or `reverted` if `write_denial` comes from `backup.continuity`, or "".
-        emptied_at: when a folder that still gets backups was found without its earlier ones.
+        vanished: the IDs of the backups that went before their retention ended.
+        vanished_at: when this unit last noticed that. See `backup.continuity.vanished`.
         uncompared: the newest verified backup was restored, but not compared with the cluster.
         local_error: why the last attempt at a local snapshot failed, or "".
         local_stuck: that failure is lasting, so it shows in the unit's status.
@@ -131,7 +131,8 @@ class Status(msgspec.Struct, frozen=True):
     generation: int = 0
     paused_at: float = 0.0
     mismatch: str = ""
-    emptied_at: float = 0.0
+    vanished: tuple[str, ...] = ()
+    vanished_at: float = 0.0
     uncompared: bool = False
     local_error: str = ""
     local_stuck: bool = False
@@ -228,11 +229,6 @@ class Status(msgspec.Struct, frozen=True):
             yield f"the next backup is delayed: {self.error or 'the cause is unknown'}"
         if self.listed_at and now - self.listed_at > _OUTDATED:
             yield f"this unit last listed the remote {_age(now, self.listed_at)} ago"
-        if self.emptied_at and now - self.emptied_at < _EMPTIED_REPORTED:
-            yield (
-                f"the earlier backups were found missing {_age(now, self.emptied_at)} ago. Check "
-                "the bucket's expiry rules, and its access log"
-            )
         if self.writes_blocked:
             yield (
                 "an alarm blocks writes to etcd, so no unit can be elected to take backups. "
@@ -289,6 +285,7 @@ _STATUS_KEYS = {
     "archive_verified_at": "archive_proven_at",
     "verified_at": "proven_at",
     "verified_id": "proven",
+    "vanished_at": "emptied_at",
     "writes_blocked": "full",
     "elected_member": "holder",
     "forged_value": "usurper",

@@ -442,6 +442,16 @@ groups:
             This unit takes no backups. Mount the folder's disk, or put the backups back. If you
             deleted them on purpose, run
             `juju run {{ $labels.juju_application }}/leader create-backup start-over=true --wait=1h`.
+      - alert: EtcdBackupsVanished
+        expr: etcd_backup_vanished{%%juju_topology%%} > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          runbook_url: docs/troubleshooting/alerts.md#etcdbackupsvanished
+          summary: Backups vanished before their retention ended, as seen from {{ $labels.juju_unit }}
+          description: >-
+            Something other than the charm deleted or damaged backups. Check the store's access log
+            and expiry rules, and replace its key if that may be stolen.
       - alert: EtcdBehindItsBackups
         expr: >-
           max by (juju_model, juju_model_uuid, juju_application)

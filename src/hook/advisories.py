@@ -45,6 +45,14 @@ def check_machine(unit: str) -> Iterator[Advisory]:
             f"no local snapshot can be taken: {status.local_error}",
             "The charm keeps trying, so fix the cause",
         )
+    if status.vanished:
+        accept = juju_run.quoted(unit, "create-backup start-over=true")
+        yield Advisory(
+            Topic.VANISHED_BACKUPS,
+            f"backups vanished before their retention ended: {len(status.vanished)}",
+            "Check the store's access log and expiry rules, and replace its key if that may be "
+            f"stolen. To accept the loss, run {accept}",
+        )
     if status.clear_text and status.role != "off":
         yield Advisory(
             Topic.CLEAR_TEXT,

@@ -291,6 +291,8 @@ def _backups(
     text = "Most seconds of writes that backups can miss: the interval plus a backup's duration."
     yield _gauge("etcd_backup_worst_case_seconds", text, status.worst_case)
     yield _gauge("etcd_backup_stored", "Number of backups on the remote.", status.count)
+    text = "Backups that vanished before their retention ended. Reported for a week."
+    yield _gauge("etcd_backup_vanished", text, len(status.vanished))
     text = "Whether this unit is elected to take the backups."
     yield _gauge("etcd_backup_holder", text, status.role == "holder")
     yield _gauge("etcd_backup_failures", "Consecutive failed backup attempts.", status.failures)

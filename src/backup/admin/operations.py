@@ -16,6 +16,7 @@ from backup.admin import folders
 from backup.catalog import pins, repository
 from backup.catalog.listing import Listing
 from backup.catalog.manifest import Manifest
+from backup.catalog.owner import Deletions
 from backup.catalog.repository import Catalog
 from backup.catalog.signing import Keys
 from backup.catalog.write_access import Claimant
@@ -179,6 +180,8 @@ class Operations(msgspec.Struct, frozen=True):
                 self._claim_copy(before, take_over=take_over, stop_owner=stop_owner)
             if self.claimant.application and (take_over or not found.is_claimed):
                 catalog.write_owner(found.owner_record)
+            if start_over:
+                catalog.write_deletions(Deletions(listing.deletions.ids, time.time()))
             taken = create.create_backup(
                 client,
                 self.cluster,
@@ -410,6 +413,7 @@ class Operations(msgspec.Struct, frozen=True):
                 f"{lost}. To allow the deletion, shorten the archive-retention option"
             )
         if manifest.id not in found.secondary_only:
+            self._catalog().write_deletions(found.deletions.with_id(manifest.id))
             self._catalog().delete(manifest)
         try:
             if self.copy and found.copy_state(manifest.id) != "no":

@@ -14,12 +14,12 @@ from msgspec import structs
 
 import records
 from backup import schedule
+from backup.catalog import editions, signing
 from backup.catalog import manifest as backup_manifest
 from backup.catalog import owner as catalog_owner
 from backup.catalog import pins as catalog_pins
-from backup.catalog import signing
 from backup.catalog.manifest import Manifest
-from backup.catalog.owner import Heartbeat, Move
+from backup.catalog.owner import Deletions, Heartbeat, Move
 from backup.catalog.pins import BackupPin
 from backup.catalog.signing import Keys
 from backup.remote import lsjson
@@ -33,9 +33,15 @@ if TYPE_CHECKING:
 SNAPSHOTS = "snapshots"
 LEFTOVER_AGE = 86400.0  # seconds after which a file without a manifest counts as a failed upload
 _MOVE_DELAY = 60.0  # seconds for which a keeper may still write to a folder that was left
+_VERIFICATION_FIELDS = (
+    *("verified_at", "archive_verified_at", "compared", "damage"),
+    *("keys", "hash", "hash_compacted"),
+)
 _MAX_PROBLEMS = 50  # further problems are only counted
-# The temporary name of owner.json and its like during its upload.
-_PARTIAL_OWNER = re.compile(r"((?:owner|heartbeat|moved)\.json)(\.[0-9a-z.]{1,60}\.partial)")
+DOCUMENTS = (catalog_owner.FILE, catalog_owner.MOVE_FILE, catalog_owner.DELETIONS_FILE)
+"""The documents that are about the whole folder."""
+# The temporary name of one of those, or of a heartbeat, during its upload.
+_PARTIAL_OWNER = re.compile(r"(owner|moved|deleted|heartbeat)([.-][0-9a-z.-]{1,80}\.partial)")
 REVERTED = "reverted-{:x}"  # the name of the object that puts a cluster ID in `Listing.reverted`
 _UNDECRYPTABLE = "it needs an earlier passphrase, in the field previous of backup-passphrase"
 _REVERTED = re.compile(r"reverted-([0-9a-f]{1,16})")
@@ -56,8 +62,9 @@ class Listing(records.PartlyCompared, frozen=True, dict=True):
     Attributes:
         manifests: the complete backups, in the order of `sort_newest_first`.
         problems: a message for each problem found in the folder.
-        leftovers: names of objects from failed uploads, relative to the folder. They are over a
-            day old by both this unit's clock and the store's.
+        leftovers: names of the editions of deleted manifests, and of objects from failed uploads,
+            relative to the folder. The latter are over a day old by this unit's clock and the
+            store's.
         times: maps each backup's ID to the time at which it was taken. See `plausible_time`.
         authentic: IDs of the backups whose manifests this application signed.
         store_time: the modification time of the newest object, or 0 if the store reports none.
@@ -85,6 +92,8 @@ class Listing(records.PartlyCompared, frozen=True, dict=True):
         owner_is_outdated: owner.json is not encrypted like new objects. Nothing else would
             replace it, so its owner must write it again.
         move: where the backups continue, if the folder was left and has not been used since.
+        old_heartbeats: the names of the superseded heartbeats, oldest first. See `Heartbeat.name`.
+        deletions: the losses of backups that the operator intended.
     """
 
     NOT_COMPARED = ("listed_at", "stored_ids", "signers", "written_at")
@@ -116,6 +125,8 @@ class Listing(records.PartlyCompared, frozen=True, dict=True):
     encryption: Mapping[str, Encryption] = msgspec.field(default_factory=dict[str, Encryption])
     owner_is_outdated: bool = False
     move: Move | None = None
+    old_heartbeats: tuple[str, ...] = ()
+    deletions: Deletions = msgspec.field(default_factory=Deletions)
 
     def signer_of(self, manifest: Manifest) -> str:
         """Return the name of the key that a backup claims to be signed with, or ""."""
@@ -290,10 +301,13 @@ def build_listing(
     """
     objects = {entry.name: entry for entry in entries}
     clock = max((entry.modified for entry in objects.values()), default=0.0)
-    claimed = objects.pop(catalog_owner.FILE, None)
-    beat = objects.pop(catalog_owner.HEARTBEAT_FILE, None)
-    heartbeat = beat and Heartbeat.from_json(texts.get(beat.name, ""), beat.modified or now)
-    objects.pop(catalog_owner.MOVE_FILE, None)
+    orphans = _list_orphans(objects)
+    changes = editions.pop_all(objects)
+    documents = {name: objects.pop(name) for name in DOCUMENTS if name in objects}
+    documents |= {name: changes[name][0] for name in DOCUMENTS if name in changes}
+    contents = {name: texts.get(entry.name, "") for name, entry in documents.items()}
+    claimed = documents.get(catalog_owner.FILE)
+    heartbeat, old_heartbeats = _pop_heartbeats(objects, texts, now)
     found: list[Manifest] = []
     problems: list[str] = []
     unread: list[str] = []
@@ -303,7 +317,7 @@ def build_listing(
     reverted = _pop_reverted(objects)
     if claimed:
         try:
-            owner = catalog_owner.FolderOwner.from_json(texts.get(catalog_owner.FILE, ""))
+            owner = catalog_owner.FolderOwner.from_json(contents[catalog_owner.FILE])
         except ValueError as error:
             problems.append(
                 f"{catalog_owner.FILE}, which names the folder's owner, is invalid: {error}"
@@ -330,7 +344,7 @@ def build_listing(
         for each in sorted(pins.keys() - {manifest.id for manifest in found})
     )
     ids = {name[: -len(".json")] for name in objects if name.endswith(".json")} | pins.keys()
-    leftovers: list[str] = []
+    leftovers = [f"{SNAPSHOTS}/{name}" for name in orphans]
     for name, entry in sorted(objects.items()):
         match = _match_name(name)
         if not match or match[2] == ".json":
@@ -357,6 +371,9 @@ def build_listing(
         ]
     signatures = {m.id: _read_signature(texts[f"{m.id}.json"], keys) for m in found}
     signers = {backup_id: signer for backup_id, (signer, _) in signatures.items()}
+    found = [
+        _add_verification(m, changes, texts, keys if signatures[m.id][1] else None) for m in found
+    ]
     return Listing(
         sort_newest_first(found, times, now, signers),
         tuple(problems),
@@ -368,7 +385,7 @@ def build_listing(
         claimed is not None,
         pins,
         unreadable=frozenset(unread),
-        heartbeat=heartbeat or Heartbeat(),
+        heartbeat=heartbeat,
         listed_at=now,
         stored_ids=stored_ids,
         reverted=reverted,
@@ -376,8 +393,56 @@ def build_listing(
         written_at=written_at,
         encryption=_find_outdated(objects),
         owner_is_outdated=claimed is not None and claimed.encryption is not Encryption.CURRENT,
-        move=_read_move(texts, max([heartbeat.at if heartbeat else 0.0, *times.values()])),
+        move=_read_move(contents, max([heartbeat.at, *times.values()])),
+        old_heartbeats=old_heartbeats,
+        deletions=Deletions.from_json(contents.get(catalog_owner.DELETIONS_FILE, ""), keys),
     )
+
+
+def _list_orphans(objects: Collection[str]) -> list[str]:
+    """Return the editions of the manifests that are gone."""
+    groups = editions.group(objects).items()
+    gone = (names for plain, names in groups if plain not in objects and _is_manifest(plain))
+    return [name for names in gone for name in names]
+
+
+def _is_manifest(name: str) -> bool:
+    return bool(backup_manifest.ID.fullmatch(name.removesuffix(".json")))
+
+
+def _pop_heartbeats(
+    objects: dict[str, lsjson.RemoteObject], texts: Mapping[str, str], now: float
+) -> tuple[Heartbeat, tuple[str, ...]]:
+    """Remove the heartbeats from `objects`. Return the last one, and `Listing.old_heartbeats`."""
+    beats = {name: beat for name in objects if (beat := Heartbeat.from_name(name))}
+    if plain := objects.get(catalog_owner.HEARTBEAT_FILE):
+        beats[plain.name] = Heartbeat.from_json(texts.get(plain.name, ""), plain.modified or now)
+    # The store's clock comes first, so that a unit's wrong clock leaves no lasting heartbeat.
+    order = sorted((objects.pop(name).modified, beat.at, name) for name, beat in beats.items())
+    names = [name for _, _, name in order]
+    old = tuple(name for name in names[:-1] if name != catalog_owner.HEARTBEAT_FILE)
+    return (beats[names[-1]] if names else Heartbeat()), old
+
+
+def _add_verification(
+    backup: Manifest,
+    changes: Mapping[str, list[lsjson.RemoteObject]],
+    texts: Mapping[str, str],
+    keys: Keys | None,
+) -> Manifest:
+    """Return a manifest with the results in its newest valid edition among `changes`.
+
+    `keys` must have signed that edition, if any are given. An edition changes nothing else, so
+    whoever can only add objects cannot replace a backup.
+    """
+    for entry in changes.get(f"{backup.id}.json", ()):
+        text = texts.get(entry.name, "")
+        with contextlib.suppress(ValueError):
+            edition = Manifest.from_json(text)
+            if edition.id == backup.id and (not keys or _read_signature(text, keys)[1]):
+                results = {name: getattr(edition, name) for name in _VERIFICATION_FIELDS}
+                return structs.replace(backup, **results)
+    return backup
 
 
 def _read_move(texts: Mapping[str, str], used_at: float) -> Move | None:

@@ -1,12 +1,15 @@
-"""The files that name a folder's owner, show that it is running, or say where it went."""
+"""The records in a folder of backups that are about its owner, and not about one backup."""
 
 from __future__ import annotations
 
+import contextlib
+import math
 import re
 
 import msgspec
 
 from backup.catalog import manifest
+from backup.catalog.signing import Keys
 from machine import codec
 from values import lengths
 
@@ -14,7 +17,11 @@ FILE = "owner.json"
 # A separate file, because some stores overwrite in place. An interrupted heartbeat must not
 # damage the owner's record, which would stop the backups.
 HEARTBEAT_FILE = "heartbeat.json"
+DELETIONS_FILE = "deleted.json"
 MOVE_FILE = "moved.json"
+_HEARTBEAT_NAME = re.compile(r"heartbeat-([0-9]{1,10})-([0-9]{1,6})")
+_DELETIONS_KIND = "deletions"  # the document kind in the signature
+_MAX_DELETIONS = 200
 FOLDER_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*(/[A-Za-z0-9][A-Za-z0-9._-]*)*")
 
 
@@ -92,13 +99,24 @@ class Heartbeat(msgspec.Struct, frozen=True):
     at: float = 0.0
     period: float = 0.0
 
+    @property
+    def name(self) -> str:
+        """Its name on a store that forbids overwriting. Nothing there needs to be downloaded."""
+        return f"heartbeat-{int(self.at)}-{math.ceil(self.period)}"
+
+    @classmethod
+    def from_name(cls, name: str) -> Heartbeat | None:
+        """Return the heartbeat that an object is, or None if it is something else."""
+        match = _HEARTBEAT_NAME.fullmatch(name)
+        return cls(float(match[1]), float(match[2])) if match else None
+
     def to_json(self) -> str:
-        """Return the document as it is stored on the remote."""
+        """Return the content of `HEARTBEAT_FILE`."""
         return manifest.dump_document(_HEARTBEAT.to_object(self))
 
     @classmethod
     def from_json(cls, text: str, stored_at: float) -> Heartbeat:
-        """Parse the document. If it is damaged, use `stored_at`, the time of its upload."""
+        """Parse `HEARTBEAT_FILE`. If it is damaged, use `stored_at`, the time of its upload."""
         try:
             return _HEARTBEAT.read(manifest.load_document(text))
         except ValueError:
@@ -145,6 +163,41 @@ class Move(msgspec.Struct, frozen=True):
         return _MOVE.read(manifest.load_document(text))
 
 
+class Deletions(msgspec.Struct, frozen=True):
+    """The losses of backups that the operator intended. See `backup.continuity.vanished`.
+
+    Attributes:
+        ids: the last backups that `delete-backup` deleted.
+        accepted_at: the Unix time at which the operator accepted all losses so far, or 0.
+    """
+
+    ids: tuple[str, ...] = ()
+    accepted_at: float = 0.0
+
+    def with_id(self, backup_id: str) -> Deletions:
+        """Return this record with one more deleted backup."""
+        return Deletions((*self.ids, backup_id)[-_MAX_DELETIONS:], self.accepted_at)
+
+    def to_json(self, keys: Keys, now: float) -> str:
+        """Return the signed document as it is stored on the remote."""
+        values = {"format": manifest.FORMAT, **_DELETIONS.to_object(self)}
+        return manifest.dump_document(keys.sign(_DELETIONS_KIND, values, now))
+
+    @classmethod
+    def from_json(cls, text: str, keys: Keys | None) -> Deletions:
+        """Parse the document. It counts as empty if it is malformed, or `keys` did not sign it."""
+        with contextlib.suppress(ValueError):
+            values = manifest.load_document(text)
+            if not keys or keys.verify(_DELETIONS_KIND, values):
+                return _DELETIONS.read(values)
+        return cls()
+
+
+_DELETIONS = codec.Codec(
+    Deletions,
+    {"accepted_at": codec.Form(maximum=manifest.MAX_TIMESTAMP)},
+    otherwise=codec.Form(max_items=_MAX_DELETIONS),
+)
 _MOVE = codec.Codec(
     Move,
     {

@@ -3,7 +3,7 @@
 Each cluster has one folder. A backup consists of the snapshot `snapshots/<id>.db[.zst|.gz]` and
 its manifest `snapshots/<id>.json`, and exists only when both do. The manifest is uploaded last and
 deleted first. `snapshots/owner.json` names the application that owns the folder, and `archive/`
-holds the change archive.
+holds the change archive. A store need not allow overwriting: see `editions`.
 
 A manifest is untrusted until its signature is checked (see `signing`). Within a cluster, backups
 are ordered by generation and revision, so a wrong clock cannot reorder them.
@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING
 from msgspec import structs
 
 import progress
-from backup.catalog import listing, pins
+from backup.catalog import editions, listing, pins
 from backup.catalog import manifest as backup_manifest
 from backup.catalog import owner as catalog_owner
 from backup.catalog.listing import Listing
@@ -35,8 +35,11 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Sequence
 
 _ID = "????????T??????Z-g*-r*-??????"  # a backup ID as an rclone filter pattern
-_OWNER_FILES = (catalog_owner.FILE, catalog_owner.HEARTBEAT_FILE, catalog_owner.MOVE_FILE)
-_METADATA_FILES = f"{{{','.join(_OWNER_FILES)},{_ID}.json,{_ID}{pins.SUFFIX}}}"
+_OWNER_FILES = (*listing.DOCUMENTS, catalog_owner.HEARTBEAT_FILE)
+_EDITIONS = [name.removesuffix(".json") + editions.PATTERN for name in (*listing.DOCUMENTS, _ID)]
+_METADATA_FILES = f"{{{','.join((*_OWNER_FILES, *_EDITIONS))},{_ID}.json,{_ID}{pins.SUFFIX}}}"
+_SLOW_HEARTBEAT = 3600.0  # seconds between two heartbeats on a store that keeps each of them
+_OLD_DELETES = 5  # superseded objects that one write tries to delete; they may all be locked
 
 
 def folder(
@@ -86,7 +89,7 @@ class Catalog:
         """List the backups. A damaged backup is reported, and does not hide the others."""
         entries = self._snapshots.list()
         if not entries:
-            return Listing(())
+            return Listing((), listed_at=time.time())
         # Create a temporary directory only if there is no cache, because /tmp may be full.
         with contextlib.ExitStack() as scratch:
             cache = self._cache or pathlib.Path(
@@ -121,7 +124,12 @@ class Catalog:
             RemoteError: of kind PASSPHRASE if they cannot read the newest object, or lack a known
                 passphrase that an older object needs.
         """
-        if any(each.key in known and not each.is_readable for each in self._snapshots.list()):
+        objects = {entry.name: entry for entry in self._snapshots.list()}
+        owners = editions.pop_all(objects).get(catalog_owner.FILE)
+        owner = owners[0] if owners else objects.get(catalog_owner.FILE)
+        # The folder's other records may never be written again, and no restore needs them.
+        needed = (owner, *(objects[name] for name in objects if backup_manifest.ID.match(name)))
+        if any(each and each.key in known and not each.is_readable for each in needed):
             raise RemoteError(
                 error_map.Kind.PASSPHRASE,
                 f"a passphrase is missing: backups in {self.remote.location} still need one that "
@@ -165,7 +173,7 @@ class Catalog:
         return done
 
     def write_manifest(self, manifest: Manifest, *, sign: bool = True) -> None:
-        """Write or overwrite a manifest. Sign it only if this application created the backup."""
+        """Write a backup's manifest. Sign it only if this application created the backup."""
         text = manifest.to_json(self._keys if sign else None, time.time())
         self._snapshots.put_bytes(f"{manifest.id}.json", text.encode())
 
@@ -177,15 +185,49 @@ class Catalog:
 
     def write_owner(self, owner: catalog_owner.FolderOwner) -> None:
         """Record which application owns this folder."""
-        self._snapshots.put_bytes(catalog_owner.FILE, owner.to_json().encode())
+        self._store(catalog_owner.FILE, owner.to_json(), self._list_names())
 
-    def write_heartbeat(self, heartbeat: catalog_owner.Heartbeat) -> None:
-        """Record that the folder's owner is running."""
-        self._snapshots.put_bytes(catalog_owner.HEARTBEAT_FILE, heartbeat.to_json().encode())
+    def write_heartbeat(self, beat: catalog_owner.Heartbeat, old: Sequence[str] = ()) -> float:
+        """Record that the folder's owner is running, and return when it must do so again.
+
+        That period is long if the store forbids overwriting. `old` is `Listing.old_heartbeats`.
+        """
+        if not self._overwrite(catalog_owner.HEARTBEAT_FILE, beat.to_json()):
+            beat = structs.replace(beat, period=_SLOW_HEARTBEAT)
+            self._snapshots.put_bytes(beat.name, beat.to_json().encode())
+        self._delete_superseded(old)
+        return beat.period
+
+    def write_deletions(self, deletions: catalog_owner.Deletions) -> None:
+        """Record the losses of backups that the operator intended."""
+        text = deletions.to_json(self._keys or Keys(), time.time())
+        self._store(catalog_owner.DELETIONS_FILE, text, self._list_names())
 
     def write_move(self, move: catalog_owner.Move) -> None:
         """Record where this folder's backups continue."""
-        self._snapshots.put_bytes(catalog_owner.MOVE_FILE, move.to_json().encode())
+        self._store(catalog_owner.MOVE_FILE, move.to_json(), self._list_names())
+
+    def _list_names(self) -> set[str]:
+        return {entry.name for entry in self._snapshots.list()}
+
+    def _store(self, plain: str, text: str, names: Collection[str]) -> None:
+        """Store a document, as an edition if necessary. `names` are the folder's objects."""
+        earlier = editions.group(names).get(plain, [])
+        if earlier or not self._overwrite(plain, text):
+            self._snapshots.put_bytes(editions.name_next(plain, earlier), text.encode())
+            self._delete_superseded(earlier[::-1])
+
+    def _overwrite(self, name: str, text: str) -> bool:
+        """Write an object. Return False if the store refuses that."""
+        with error_map.ignore_protected():
+            self._snapshots.put_bytes(name, text.encode())
+            return True
+        return False
+
+    def _delete_superseded(self, oldest_first: Sequence[str]) -> None:
+        if oldest_first:
+            with contextlib.suppress(RemoteError):
+                self._snapshots.delete_all(oldest_first[:_OLD_DELETES])
 
     def mark_reverted(self, cluster_id: int) -> None:
         """Record that a cluster went back in time. Only the object's name is ever read."""
@@ -201,21 +243,22 @@ class Catalog:
         return self._snapshots.delete(f"{backup_id}{pins.SUFFIX}")
 
     def update_manifest(self, manifest: Manifest, *, sign: bool = True) -> None:
-        """Overwrite a manifest after a verification, unless the backup was deleted meanwhile.
-
-        Writing the manifest of a deleted backup would leave a file that is never cleaned up.
+        """Store the result of a verification, unless the backup was deleted meanwhile.
 
         Raises:
             RemoteError: the upload failed, or the backup no longer exists.
         """
-        if not self._snapshots.find(manifest.file):
+        names = self._list_names()
+        plain = f"{manifest.id}.json"
+        if manifest.file not in names or plain not in names:
             raise RemoteError(
                 error_map.Kind.NOT_FOUND, f"{manifest.id} was deleted during its verification"
             )
-        self.write_manifest(manifest, sign=sign)
+        text = manifest.to_json(self._keys if sign else None, time.time())
+        self._store(plain, text, names)
 
     def manifest(self, backup_id: str) -> Manifest:
-        """Download the manifest of one backup.
+        """Download the manifest of one backup. It lacks the results that are in editions.
 
         Raises:
             RemoteError: the manifest is missing or invalid, or the remote cannot be read.
@@ -268,7 +311,7 @@ class Catalog:
         Raises:
             RemoteError: some backups or their snapshots still exist.
         """
-        present = {entry.name for entry in self._snapshots.list()}
+        present = self._list_names()
         unpinned = [m for m in backups if f"{m.id}{pins.SUFFIX}" not in present]
         try:
             with error_map.ignore_protected():
@@ -279,7 +322,7 @@ class Catalog:
 
     def _delete_files(self, backups: Sequence[Manifest], authentic: Collection[str]) -> set[str]:
         """Delete the snapshots of the backups whose manifests are gone, and return their IDs."""
-        present = {entry.name for entry in self._snapshots.list()}
+        present = self._list_names()
         gone: dict[str, str] = {}
         for manifest in (m for m in backups if f"{m.id}.json" not in present):
             if f"{manifest.id}{pins.SUFFIX}" in present:  # pinned meanwhile: put its manifest back

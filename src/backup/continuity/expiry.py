@@ -74,6 +74,12 @@ def plan_archive(folder: Assessment, now: float) -> pruning.Pruning:
     return pruning.plan(points, since)
 
 
+def is_left_to_store(folder: Assessment) -> bool:
+    """Return whether `backup-retention` deletes nothing, as it should beside an expiry rule."""
+    options = folder.claimant.retention or RetentionOptions()
+    return _parse(options.backups) == schedule.Retention()
+
+
 def describe_inherited(folder: Assessment) -> str:
     """Return a note if an inherited `backup-retention` is in force and differs, or else ""."""
     own = (folder.claimant.retention or RetentionOptions()).backups

@@ -38,7 +38,6 @@ def summarise(status: Status, found: Assessment, now: float) -> Status:
         problems=listing.problems,
         write_denial=found.denial,
         mismatch=found.mismatch,
-        emptied_at=now if found.is_emptied else status.emptied_at,
         newest=newest.id if newest else "",
         newest_at=taken_at(newest),
         newest_revision=newest.revision if newest else 0,

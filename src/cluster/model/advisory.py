@@ -25,6 +25,7 @@ class Topic(enum.Enum):
 
     HOST_FAULT = "host-fault"
     LOW_SPACE = "low-space"
+    VANISHED_BACKUPS = "vanished-backups"
     CLIENT_CHANGE = "client-change"
     ROTATION = "rotation"
     RESTART = "restart"
@@ -54,6 +55,7 @@ _RANKS = {topic: number for number, topic in enumerate(Topic)}
 _IN_EVERY_STATUS = (
     Topic.HOST_FAULT,
     Topic.LOW_SPACE,
+    Topic.VANISHED_BACKUPS,
     Topic.CLIENT_CHANGE,
     Topic.CERTIFICATE_CHANGE,
     Topic.EXPIRY,

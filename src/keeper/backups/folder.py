@@ -108,9 +108,10 @@ class BackupFolder:
         for backup_id in backup_ids:
             self._catalog.pin(backup_id, self._listing.pins[backup_id])
 
-    def send_heartbeat(self, period: float) -> None:
-        """Record that the owner is running, and does so again after `period` seconds."""
-        self._catalog.write_heartbeat(Heartbeat(float(int(self._host.clock.time())), period))
+    def send_heartbeat(self, period: float) -> float:
+        """Record that the owner is running. Return `period`, or the longer one of the store."""
+        beat = Heartbeat(float(int(self._host.clock.time())), period)
+        return self._catalog.write_heartbeat(beat, self._listing.old_heartbeats)
 
     def add(self, manifest: Manifest) -> None:
         """Include a backup that this unit has just stored."""

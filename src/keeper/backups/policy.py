@@ -28,7 +28,8 @@ POLL_INTERVAL = 5.0
 RECENT = 2 * POLL_INTERVAL
 """The age up to which a listing is good enough to start work as the elected unit."""
 _MIN_LISTING_INTERVAL = 60.0
-_MAX_LISTING_INTERVAL = 600.0
+_MAX_LISTING_INTERVAL = 300.0
+_ELECTED_LISTING_INTERVAL = 120.0  # this unit raises the alarm if backups vanish
 _PRUNING_INTERVAL = 3600.0  # for the archive, and for the files of interrupted uploads
 _MIN_BACKUP_GAP = 60.0  # between a backup and an extra one that the archive needs
 _REPLACEMENT_DELAY = 3600.0  # between an unsound backup and an extra one that replaces it
@@ -42,6 +43,7 @@ class Timers(msgspec.Struct, frozen=True):
 
     Attributes:
         elected_at: when this unit was elected, or 0 if it is not.
+        heartbeat_period: the seconds after which the last heartbeat promised the next.
         recorded_at: when it last failed to update the owner file.
         backup_failed_at: when a backup failed, unless none is due any more.
         uncompared_at: when the newest backup was taken without a comparison with the members.
@@ -50,6 +52,7 @@ class Timers(msgspec.Struct, frozen=True):
     listed_at: float = 0.0
     elected_at: float = 0.0
     heartbeat_at: float = 0.0
+    heartbeat_period: float = 0.0
     renewed_at: float = 0.0
     recorded_at: float = 0.0
     pruned_at: float = 0.0
@@ -84,7 +87,7 @@ class Verifying(msgspec.Struct, frozen=True):
     Attributes:
         in_use: the IDs of the backups that a verification is reading, or empty if none runs.
         attempted_id: the backup whose verification was last started, and is not to be repeated.
-        failed_id: the last backup that failed. Some stores reject the update of its manifest.
+        failed_id: the last backup that failed. The store may have failed to record that.
         not_before: the end of the delay after a verification that could not finish.
     """
 
@@ -294,6 +297,7 @@ def _is_listing_due(view: BackupView, folder: Assessment) -> bool:
     elif view.poll.elected:
         if view.timers.listed_at < view.timers.elected_at - RECENT:
             return True
+        wait = min(wait, _ELECTED_LISTING_INTERVAL)
     elif not status.newest:
         wait = _MIN_LISTING_INTERVAL / 4
     elif not status.verified_id or view.now - status.covered_at(view.now) >= 2 * interval:
@@ -328,15 +332,15 @@ def _maintain_records(view: BackupView, folder: Assessment) -> Step | None:
     contents = folder.listing
     now = view.now
     owner_file_gone = contents.manifests and not contents.has_owner_file and not folder.is_claimed
-    # A store may refuse to overwrite the file, so a new retention is not tried on every listing.
+    # A store may refuse every write, so a new retention is not tried on every listing.
     outdated = folder.is_claimed and not folder.is_recorded
     outdated = outdated and not 0 <= now - view.timers.recorded_at < _RENEWAL_RETRY
     if (owner_file_gone or outdated) and view.is_fresh and Claim not in view.done:
         return Claim(required=False)
-    period = min(view.config.interval, write_access.HEARTBEAT)
     named = contents.owner is not None and folder.claimant.has_name_of(contents.owner)
-    if named and now - view.timers.heartbeat_at >= period and SendHeartbeat not in view.done:
-        return SendHeartbeat(period)
+    due = now - view.timers.heartbeat_at >= view.timers.heartbeat_period
+    if named and due and SendHeartbeat not in view.done:
+        return SendHeartbeat(min(view.config.interval, write_access.HEARTBEAT))
     return None
 
 

@@ -19,6 +19,7 @@ from msgspec import structs
 import background
 import errors
 from backup import archiver_status, keeper_files, keeper_status, schedule
+from backup.continuity import vanished
 from backup.keeper_status import LocalStatus
 from backup.pitr import auth_history, journal
 from backup.remote.error_map import RemoteError
@@ -331,9 +332,9 @@ class BackupScheduler:
                 with _optional("renew the records in the backup folder", logging.INFO):
                     folder.renew(step.backup_ids, marker=step.marker)
             case policy.SendHeartbeat():
-                self._set_timers(heartbeat_at=view.now)
+                self._set_timers(heartbeat_at=view.now, heartbeat_period=step.period)
                 with _optional("write the heartbeat to the backup folder", logging.DEBUG):
-                    folder.send_heartbeat(step.period)
+                    self._set_timers(heartbeat_period=folder.send_heartbeat(step.period))
             case policy.BackUp():
                 self._back_up(folder, client, compare=step.compare)
             case policy.PruneArchive():
@@ -352,7 +353,10 @@ class BackupScheduler:
 
     def _read_folder(self, folder: BackupFolder, client: Client) -> None:
         began = self._clock.time()
+        before = folder.assessment if self._timers.elected_at else None
         folder.read(client)
+        assert folder.assessment  # noqa: S101
+        self.status = vanished.update(self.status, before, folder.assessment, folder.config)
         self._set_timers(listed_at=began)
 
     def _supervise(self, step: policy.Supervise, view: BackupView, client: Client) -> None:

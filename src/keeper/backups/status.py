@@ -36,6 +36,7 @@ def switch_off(status: Status) -> Status:
         archive_since=0.0,
         write_denial="",
         mismatch="",
+        vanished=(),
     )
 
 

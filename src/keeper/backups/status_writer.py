@@ -28,14 +28,15 @@ class StatusWriter:
         self._file = keeper_status.FILE.at(path)
         self._written_at = 0.0
         self._written: Status | None = None  # without the fields that change on every poll
-        self._problems = False, self._file.read().local_stuck
+        self._problems = False, self._file.read().local_stuck, False
 
     def write(self, status: Status, archive_problem: str) -> bool:
         """Write the status if needed. Return whether a problem has appeared or cleared."""
         stable = structs.replace(
             status, at=0.0, revision=0, next_at=0.0, paused_at=0.0, listed_at=0.0
         )
-        problems = bool(status.problem_message(status.at, archive_problem)), status.local_stuck
+        failing = bool(status.problem_message(status.at, archive_problem))
+        problems = failing, status.local_stuck, bool(status.vanished)
         changed = problems != self._problems
         self._problems = problems
         if changed or stable != self._written or abs(status.at - self._written_at) > _INTERVAL:

@@ -196,7 +196,7 @@ def verify_backup(
     try:
         found = host.etcd.verify_backup(config, manifest, started)
     except VerificationError as error:
-        with contextlib.suppress(RemoteError):  # Some stores never overwrite an object.
+        with contextlib.suppress(RemoteError):  # The damage is the error to report.
             catalog.update_manifest(manifest.with_damage(error))
         raise
     finally:

@@ -50,6 +50,7 @@ class StoreProxy:
         versioned: uploads are answered with a version ID, as in a bucket with versioning.
         google: `Accept-Encoding` is rewritten before the signature is checked, as Google does.
         archived: a pattern for the keys that are in Glacier: they are listed, but cannot be read.
+        write_once: no object can be overwritten or deleted, as under Google's retention policies.
     """
 
     def __init__(self, behind: int, authority: signing.Authority) -> None:
@@ -61,6 +62,8 @@ class StoreProxy:
         self.versioned = False
         self.google = False
         self.archived = ""
+        self.write_once = False
+        self._written: set[str] = set()
         self._real: dict[str, str] = {}
         self.ca = authority.pem.read_text()
         self._trust = ssl.create_default_context(cadata=self.ca)
@@ -86,6 +89,12 @@ class StoreProxy:
         self._thread.join(5)
 
     def refusal(self, method: str, key: str) -> Refusal | None:
+        name = key.partition("?")[0]
+        if self.write_once and method in ("PUT", "DELETE") and name in self._written:
+            message = "Object is subject to bucket's retention policy and cannot be overwritten"
+            return Refusal(method, 403, "RetentionPolicyNotMet", message)
+        if method == "PUT" and "partNumber" not in key:
+            self._written.add(name)
         if method == "GET" and self._is_archived(key.partition("?")[0]):
             message = "The operation is not valid for the object's storage class"
             return Refusal(method, 403, "InvalidObjectState", message)

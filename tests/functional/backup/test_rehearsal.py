@@ -113,7 +113,8 @@ def test_keeper_prunes_nothing_while_an_option_is_refused(production, configured
 def test_restored_application_does_not_take_folder_from_running_owner(production, configured):
     backups, peers = deploy(production, interval=3600.0)
     detail = RestoreSources(backups).select("latest").detail
-    assert "take-over=true" in RestoreSources(backups).ownership_note(detail)
+    note = RestoreSources(backups).ownership_note(detail)
+    assert "may still be running" in note and "take-over=true" not in note
     peers.record = Generation(1, "second", Source.BACKUP, (), detail)
     with pytest.raises(errors.BackupError, match="may still be running"):
         backups.build_operations().delete("latest")

@@ -115,13 +115,15 @@ def test_standby_fires_only_its_own_alerts(tmp_path, changes, expected):
 
 @dataclasses.dataclass(frozen=True)
 class Mismatched(Scenario):
-    """One unit whose backups have stopped for this cause."""
+    """One unit whose backups have stopped for this cause, or have vanished."""
 
     cause: str = ""
+    vanished: tuple[str, ...] = ()
 
     def page(self, unit: int) -> str:
         config = keeper_config.build(units=1, interval=3600.0)
         status = keeper_files.Status(role="holder", interval=3600.0, mismatch=self.cause)
+        status = replace(status, vanished=self.vanished)
         return metrics.render(config, status, metrics.EtcdMetrics(LEADS.format(1), 1), NOW)
 
 
@@ -131,6 +133,11 @@ class Mismatched(Scenario):
 def test_backup_mismatch_fires_the_alert_for_its_cause(tmp_path, cause, alert):
     expected = {alert, "EtcdBackupTooOld"}
     assert firing(tmp_path, Mismatched(1, cause=cause), expected, BEFORE + 10) == ""
+
+
+def test_vanished_backups_fire_their_alert(tmp_path):
+    expected = {"EtcdBackupsVanished", "EtcdBackupTooOld"}
+    assert firing(tmp_path, Mismatched(1, vanished=("an ID",)), expected, BEFORE + 10) == ""
 
 
 @dataclasses.dataclass(frozen=True)

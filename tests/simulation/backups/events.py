@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import copy
 import json
+import re
 import shutil
 import threading
 from typing import TYPE_CHECKING, Any
@@ -14,11 +15,12 @@ import msgspec
 from backup import keeper_files
 from backup.catalog import manifest as backup_manifest
 from backup.continuity.missing import FolderMemory
+from backup.remote.encryption import Passphrases
 from etcd.changelog.auth import AuthState
 from simulation.backups import invariants, juju
 from simulation.backups.runner import Runner
-from simulation.backups.store import SHARE
-from simulation.backups.world import DAY, FOLDER, Killed, keys_of
+from simulation.backups.world import DAY, FOLDER, Killed, Violation, keys_of
+from support.any_record import replace
 
 if TYPE_CHECKING:
     from simulation.backups.store import Bucket
@@ -27,7 +29,7 @@ ORDINARY = (
     *("write", "wait", "wait", "wait", "wait_days", "back_up", "verify", "pin", "unpin"),
     *("restore", "restore_by_id", "restore_slowly", "recover", "lose_disks", "replace_units"),
     *("restart", "lose_election", "move_leader", "toggle_copy", "set_retention", "change_auth"),
-    "standby",
+    *("standby", "change_passphrase", "delete"),
 )
 """The events that must never make a guard fire."""
 FAULTS = (
@@ -35,9 +37,11 @@ FAULTS = (
     *("redeploy", "inherit", "inherit", "drill", "twin", "remove_other", "stop_production"),
     *("advice", "advice", "take_over", "toggle_remote", "damage", "repair", "alarm"),
     *("store_down", "store_read_only", "empty_store", "expire", "corrupt", "corrupt", "heal"),
+    "steal_key",
 )
 # The fields of stored records that release 1.2 did not know.
 _NEW_FIELDS = ("last_write", "source_confirmed", "damage", "clusters", "retention", "earlier")
+_NEW_OBJECT = re.compile(r"\.\d+-\w{6}\.json$|/heartbeat-")
 _PROCESS_MODULES = ("keeper.", "etcd.client.election", "backup.pitr.journal", "machine.waiting")
 
 
@@ -77,6 +81,26 @@ class Events(Runner):
         for wanted in sorted(folder.pinned)[:1]:
             with self.command():
                 juju.build_operations().unpin(wanted)
+
+    def on_delete(self) -> None:
+        """Run `delete-backup`, which ends every promise about that backup."""
+        world, wanted = self.world, self._draw_backup()
+        if wanted and world.app.options["remote"]:
+            world.unwanted.add(wanted)
+            with self.surviving(), contextlib.suppress(*juju.REFUSALS):
+                juju.build_operations().delete(wanted)
+
+    def on_change_passphrase(self) -> None:
+        """Set a new passphrase, or none, on every application. The old one becomes `previous`."""
+        world, before = self.world, self.world.machine
+        key = self.random.choice(("", *[f"{world.next_number():08x}"] * 3))
+        for bucket in world.buckets.values():
+            texts = (*bucket.settings.passphrases.texts, *([(key, key)] if key else ()))
+            bucket.settings = replace(bucket.settings, passphrases=Passphrases(key, texts))
+        for app in filter(None, (world.app, world.other)):
+            world.machine = app.machines[0]
+            self.configure()
+        world.machine = before
 
     def on_restore(self) -> None:
         self.restore(time="latest")
@@ -321,7 +345,11 @@ class Events(Runner):
     def on_empty_store(self) -> None:
         """Lose a bucket, or unmount a share."""
         bucket = self._draw_bucket()
-        if bucket.settings is SHARE and bucket.unmounted is None and self.random.random() < 0.7:
+        if (
+            bucket.settings.local_folders
+            and bucket.unmounted is None
+            and self.random.random() < 0.7
+        ):
             bucket.unmounted = bucket.objects
         bucket.objects, self.world.tampered_at = {}, self.world.now
 
@@ -331,6 +359,22 @@ class Events(Runner):
         limit = self.random.choice([at for _, at in bucket.objects.values()] or [0.0])
         bucket.objects = {name: each for name, each in bucket.objects.items() if each[1] >= limit}
         self.world.tampered_at = self.world.now
+
+    def on_steal_key(self) -> None:
+        """Delete the newest backup, or all. The elected unit must report that within minutes."""
+        world, app, bucket = self.world, self.world.app, self.world.buckets["primary"]
+        self.poll_all(2, 150.0)
+        statuses = [each.keeper.status for each in app.machines if each.keeper]
+        elected = [each for each in statuses if each.role == "holder" and not each.error]
+        newest = next((each.newest for each in elected if not each.write_denial), "")
+        if not newest or bucket.settings.local_folders or bucket.down or app.cluster.alarm:
+            return
+        part = self.random.choice((newest, ""))
+        bucket.objects = {name: each for name, each in bucket.objects.items() if part not in name}
+        world.tampered_at = world.now
+        self.poll_all(1, 150.0)
+        if not any(each.keeper and each.keeper.status.vanished for each in app.machines):
+            raise Violation(f"a backup vanishes unnoticed: {newest}")
 
     def on_corrupt(self) -> None:
         """Damage or cut off a segment, a snapshot or a manifest, most often the newest."""
@@ -376,6 +420,9 @@ class Events(Runner):
             world.on_change = check
         for bucket in world.buckets.values():
             objects = bucket.objects
+            # That release had only the plain objects.
+            for name in [name for name in objects if _NEW_OBJECT.search(name)]:
+                del objects[name]
             for name in [name for name in objects if name.endswith(".json")]:
                 stored = json.loads(objects[name][0])
                 stored = {key: value for key, value in stored.items() if key not in _NEW_FIELDS}

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from backup.catalog import write_access
 from simulation.backups import invariants, juju, promises, store
 from simulation.backups.events import FAULTS, ORDINARY, Events
-from simulation.backups.world import CLOCK, HOUR, Violation, World
+from simulation.backups.world import CLOCK, DAY, HOUR, Violation, World
 
 if TYPE_CHECKING:
     import pathlib
@@ -47,6 +47,9 @@ class History(Events):
             "primary": store.Bucket(primary),
             "copy": store.Bucket(store.SECOND_BUCKET),
         }
+        for bucket in world.buckets.values():
+            if not bucket.settings.local_folders:
+                bucket.locked_for = self.random.choice((0, 0, 0, 0, 0, HOUR, 2 * DAY, 400 * DAY))
 
     def run(self) -> None:
         self.world.root.mkdir()
@@ -58,7 +61,8 @@ class History(Events):
     def _play(self) -> None:
         world, r = self.world, self.random
         world.app = self.deploy("01234567", self.draw_options())
-        world.log(f"{world.app.options}, {self.script}")
+        locks = [each.locked_for for each in world.buckets.values()]
+        world.log(f"{world.app.options}, {self.script}, locked for {locks}")
         self.poll_all(r.choice((1, 2, 2)))
         if r.random() < 0.1:
             self.use_release_1_2()

@@ -139,6 +139,8 @@ def check_change(world: World, verb: str, name: str, bucket: Bucket) -> None:
     folder, _, file = name.partition("/snapshots/")
     backup_id = file.removesuffix(".json")
     snapshot = world.snapshots.get(backup_id)
+    if verb == "delete" and backup_id in world.unwanted:
+        return
     if verb == "delete" and snapshot:
         if snapshot.deployment not in app.heir_of:
             raise Violation(f"retention deletes another cluster's backup: {backup_id}")
@@ -148,7 +150,7 @@ def check_change(world: World, verb: str, name: str, bucket: Bucket) -> None:
             raise Violation(f"retention deletes the last sound backup: {backup_id}")
     if verb == "delete" and (snapshot or name.endswith(".seg")):
         promises.check_deletion(world, name, bucket)
-    elif verb == "put" and file == "owner.json" and name in bucket.objects:
+    elif verb == "put" and file.startswith("owner."):
         _check_new_owner(world, bucket, folder)
     if verb == "put" and bucket is world.buckets["primary"] and file:
         app.wrote_at = world.now
@@ -159,8 +161,10 @@ def check_change(world: World, verb: str, name: str, bucket: Bucket) -> None:
 
 def _check_new_owner(world: World, bucket: Bucket, folder: str) -> None:
     app = world.machine.app
-    token = json.loads(bucket.objects[f"{folder}/snapshots/owner.json"][0])["token"]
-    owner = world.deployments[token]
+    record = promises.read_document(bucket, f"{folder}/snapshots/owner")
+    if record is None:
+        return
+    owner = world.deployments[json.loads(record)["token"]]
     deployments = {each.deployment for _, each in _stored(world, bucket, folder)}
     if deployments and not {owner.deployment, *deployments} & app.heir_of:
         raise Violation(f"a cluster takes another cluster's folder: {folder}")

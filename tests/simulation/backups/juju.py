@@ -127,6 +127,7 @@ def configure_keeper() -> None:
     claimant, options = build_backups().claimant, dict(app.options)
     options["copy"] = str(keeper_files.COPY) if options["copy"] and options["remote"] else ""
     options["remote"] = str(keeper_files.REMOTE) if options["remote"] else ""
+    fingerprint = f"{options['copy']} {world.buckets['primary'].settings.fingerprint}"
     machine.config = keeper_files.Config(
         machine.name, machine.member, ("here",), "here", "", "", "",
         generation=app.generation.number, token=app.generation.token,
@@ -134,7 +135,7 @@ def configure_keeper() -> None:
         application="etcd", model=claimant.model, model_uuid=claimant.model_uuid,
         restored_from=claimant.continues, owner_wrote_at=claimant.owner_wrote_at,
         workdir=f"{machine.data_root}/backup", keys=str(keeper_files.KEYS),
-        local_snapshot_interval=3600.0, remote_fingerprint=options["copy"], **options,
+        local_snapshot_interval=3600.0, remote_fingerprint=fingerprint, **options,
     )  # fmt: skip
     keeper_files.CONFIG.write(machine.config)
     keeper_files.KEYS.write(app.keys)

@@ -31,6 +31,13 @@ class Folder(NamedTuple):
     segments: dict[str, Changes]
 
 
+def read_document(bucket: Bucket, stem: str) -> bytes | None:
+    """Return what was last written as `stem.json` or as one of its editions, or None."""
+    names = [n for n in bucket.objects if n.startswith(f"{stem}.") and n.endswith(".json")]
+    found = [bucket.objects[name] for name in names if ".pin." not in name]
+    return max(found[::-1], key=lambda each: each[1])[0] if found else None
+
+
 def read_folder(world: World, bucket: Bucket, folder: str) -> Folder:
     """Return what a folder holds. Damage counts only where a listing shows it."""
     found, place = Folder({}, set(), {}), f"{folder}/snapshots/"
@@ -43,6 +50,10 @@ def read_folder(world: World, bucket: Bucket, folder: str) -> Folder:
         elif backup_id in world.snapshots:
             with contextlib.suppress(ValueError, KeyError):
                 manifest = Manifest.from_json(content.decode())
+                if bucket.locked_for:
+                    manifest = Manifest.from_json(
+                        read_document(bucket, place + backup_id).decode()
+                    )
                 size = len(bucket.objects[place + manifest.file][0])
                 if size == manifest.stored_size and not manifest.doubt:
                     found.backups[backup_id] = world.snapshots[backup_id]

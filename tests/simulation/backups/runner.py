@@ -58,6 +58,8 @@ class Runner:
             problem = status.write_denial or status.error or status.copy_error
             if self.faultless and problem and not machine.app.cluster.blocked:
                 raise Violation(f"a guard fires without a fault: {problem}")
+            if status.vanished and not (world.tampered_at or world.skewed or world.reverted):
+                raise Violation(f"a deletion by the charm raises an alarm: {status.vanished}")
             if status.write_denial or not machine.config.remote or r.random() < 0.05:
                 self._poll_local_snapshots(machine)
             if world.on_request is None and r.random() < 0.05:

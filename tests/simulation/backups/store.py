@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from backup.catalog import listing
 from backup.catalog.listing import Listing
 from backup.remote import lsjson
+from backup.remote.encryption import Encryption
 from backup.remote.error_map import Kind, RemoteError
 from backup.remote.settings import RemoteSettings
 from keeper import host
@@ -30,6 +31,8 @@ class Bucket:
 
     Attributes:
         originals: the earlier content of each damaged object.
+        keys: the key of the passphrase with which each object was written, or "".
+        locked_for: the seconds for which an object can be neither overwritten nor deleted.
     """
 
     def __init__(self, settings: RemoteSettings) -> None:
@@ -37,7 +40,23 @@ class Bucket:
         self.objects: dict[str, tuple[bytes, float]] = {}
         self.originals: dict[str, bytes] = {}
         self.unmounted: dict[str, tuple[bytes, float]] | None = None
+        self.keys: dict[str, str] = {}
         self.down = self.read_only = False
+        self.locked_for = 0.0
+
+    def is_locked(self, name: str) -> bool:
+        return name in self.objects and CLOCK.world.now < self.objects[name][1] + self.locked_for
+
+    def describe(self, name: str, place: str) -> lsjson.RemoteObject:
+        """Return the entry of an object in a listing of the folder `place`."""
+        data, at = self.objects[place + name]
+        key, known = self.keys.get(place + name, ""), self.settings.passphrases
+        if key == known.current:
+            return lsjson.RemoteObject(name, len(data), at, key=key)
+        state = Encryption.PREVIOUS if key in known.keys else Encryption.UNKNOWN
+        return lsjson.RemoteObject(
+            name, len(data), at, "", key, state if key else Encryption.CLEAR
+        )
 
 
 class Store(host.Store):
@@ -60,11 +79,12 @@ def open_remote(settings: RemoteSettings, *_: object, **__: object) -> Remote:
 
 def read_catalog(catalog: Catalog) -> Listing:
     """Do what `Catalog.read` does, without a copy of the manifests on disk."""
-    found = catalog.remote.read_all(listing.SNAPSHOTS)
+    folder = catalog.remote.child(listing.SNAPSHOTS)
+    found = folder.read_all()
     if not found:
-        return Listing(())
-    entries = [lsjson.RemoteObject(name, len(data), at) for name, (data, at) in found.items()]
-    texts = {name: data.decode() for name, (data, _) in found.items()}
+        return Listing((), listed_at=time.time())
+    entries = folder.describe_all(found)
+    texts = {each.name: found[each.name][0].decode() for each in entries if each.is_readable}
     return listing.build_listing(entries, texts, time.time(), catalog._keys)
 
 
@@ -109,9 +129,12 @@ class Remote:
         objects = self._request().items()
         return {name[len(place) :]: each for name, each in objects if name.startswith(place)}
 
+    def describe_all(self, names: Iterable[str], prefix: str = "") -> list[lsjson.RemoteObject]:
+        place = f"{self._place}{prefix}/" if prefix else self._place
+        return [self._bucket.describe(name, place) for name in names]
+
     def list(self, prefix: str = "") -> list[lsjson.RemoteObject]:
-        found = sorted(self.read_all(prefix).items())
-        return [lsjson.RemoteObject(name, len(data), at) for name, (data, at) in found]
+        return self.describe_all(sorted(self.read_all(prefix)), prefix)
 
     def scan(self, prefix: str, on_entry: Callable[[lsjson.RemoteObject], object]) -> None:
         for entry in self.list(prefix):
@@ -119,10 +142,12 @@ class Remote:
 
     def find(self, name: str) -> lsjson.RemoteObject | None:
         found = self._request().get(self._place + name)
-        return found and lsjson.RemoteObject(name, len(found[0]), found[1])
+        return found and self._bucket.describe(name, self._place)
 
     def get_bytes(self, name: str, *_: object) -> bytes:
         if found := self._request().get(self._place + name):
+            if not self._bucket.describe(name, self._place).is_readable:
+                raise RemoteError(Kind.PASSPHRASE, f"{name} needs another passphrase")
             return found[0]
         raise RemoteError(Kind.NOT_FOUND, f"{name} does not exist")
 
@@ -138,7 +163,13 @@ class Remote:
                 (local / name).write_bytes(found[0])
 
     def put(self, local: pathlib.Path | bytes, name: str, **_: object) -> None:
-        self.put_bytes(name, local if isinstance(local, bytes) else local.read_bytes())
+        data = local if isinstance(local, bytes) else local.read_bytes()
+        try:
+            self.put_bytes(name, data)
+        except RemoteError as error:
+            stored = self.find(name) if error.protected else None
+            if stored is None or stored.size != len(data):
+                raise
 
     def put_all(self, names: Iterable[str], local: pathlib.Path) -> None:
         for name in names:
@@ -146,15 +177,26 @@ class Remote:
 
     def put_bytes(self, name: str, data: bytes) -> None:
         objects = self._request(writes=True)
+        key = self._bucket.settings.passphrases.current
+        # Under another passphrase, the store has the object under another name.
+        if self._bucket.keys.get(self._place + name, "") == key:
+            self._check_unlocked(name)
         CLOCK.world.on_change("put", self._place + name, self._bucket)
+        self._bucket.keys[self._place + name] = key
         objects[self._place + name] = data, CLOCK.world.now
 
     def delete(self, name: str) -> bool:
         objects = self._request(writes=True)
+        self._check_unlocked(name)
         if self._place + name in objects:
             CLOCK.world.on_change("delete", self._place + name, self._bucket)
         return objects.pop(self._place + name, None) is not None
 
     def delete_all(self, names: Iterable[str]) -> None:
-        for name in names:
+        """Delete all that can be deleted, as rclone does, and then raise any error."""
+        for name in sorted(names, key=lambda each: self._bucket.is_locked(self._place + each)):
             self.delete(name)
+
+    def _check_unlocked(self, name: str) -> None:
+        if self._bucket.is_locked(self._place + name):
+            raise RemoteError(Kind.LOCKED, f"{name} is under a retention policy")

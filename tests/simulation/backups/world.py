@@ -189,6 +189,7 @@ class World:
         files: the truth about each snapshot and segment, by its content.
         known_damaged: the backups whose comparison showed that they are damaged.
         tied: the backups for which no majority could vouch.
+        unwanted: the backups that the operator asked to delete.
         replaced_at: when a restore replaced each cluster.
         promised: the retention options under which each deployment's backups are kept.
         reverted: an application has gone back in time.
@@ -210,6 +211,7 @@ class World:
         self.deployments: dict[str, Application] = {}  # by the token of each generation
         self.known_damaged: set[str] = set()
         self.tied: set[str] = set()
+        self.unwanted: set[str] = set()
         self.replaced_at: dict[int, float] = {}
         self.promised: dict[int, tuple[str, float]] = {}
         self.reverted = self.skewed = self.corrupted = self.commanding = False

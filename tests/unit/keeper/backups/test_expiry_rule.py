@@ -83,7 +83,7 @@ def test_backups_and_copies_continue_for_a_year(site, settings, writes, may_dele
     site.configure(retention="last=2 monthly=12" if may_delete else "none")
     for _ in range(53):
         status = site.wait(7, writes)
-        assert not status.problem_message(site.now) and "missing" not in status.summary(site.now)
+        assert not status.problem_message(site.now) and (may_delete or not status.vanished)
         assert site.now - status.newest_at < DAY
         site.copy.expire()
         site.replicate()
@@ -98,14 +98,16 @@ def test_idle_cluster_writes_an_expired_owner_file_again(site):
 
 
 @pytest.mark.parametrize("settings", [BUCKET, crypt("same")], ids=["bucket", "crypt"])
-def test_bucket_that_expired_while_the_cluster_was_off_is_refilled(site, settings):
+@pytest.mark.parametrize("retention", ["none", "last=2"])
+def test_bucket_that_expired_while_the_cluster_was_off_is_refilled(site, settings, retention):
+    site.configure(retention=retention)
     site.store.settings = settings
     site.wait(0)
     site.start()
     status = site.wait(45)
     assert site.revisions() == [site.etcd.written] and not status.problem_message(site.now)
-    assert "found missing" in status.summary(site.now)
-    assert "found missing" not in site.wait(8).summary(site.now)
+    assert bool(status.vanished) is (retention != "none")
+    assert not site.wait(8).vanished
 
 
 @pytest.mark.parametrize(

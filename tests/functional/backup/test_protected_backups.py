@@ -1,0 +1,98 @@
+"""A keeper on an S3 store that forbids overwriting, or that loses backups."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+
+import backup_parts as parts
+import pytest
+from keeper_unit import Unit
+from store_proxy import StoreProxy
+
+from backup import create, keeper_status, worker
+from backup.admin.operations import Operations
+from backup.catalog.repository import Catalog
+from backup.catalog.signing import Keys
+from backup.remote import rclone
+from cluster.model.advisory import Topic
+from hook import advisories
+from keeper import metrics
+from keeper.backups import policy
+
+pytestmark = pytest.mark.slow
+KEYS = Keys().rotated(time.time())
+
+
+@pytest.fixture
+def store(s3_server, authority):
+    with contextlib.closing(StoreProxy(s3_server.port, authority)) as proxy:
+        yield proxy
+
+
+@pytest.fixture
+def remote(store, bucket, tmp_path):
+    settings = parts.s3_settings(bucket, store.port, store.ca)
+    (tmp_path / "remote.json").write_text(settings.to_json())
+    return rclone.Remote(settings)
+
+
+@pytest.fixture
+def unit(etcd, remote, tmp_path, monkeypatch):
+    monkeypatch.setattr(policy, "_MIN_LISTING_INTERVAL", 1.0)
+    monkeypatch.setattr(policy, "_MAX_LISTING_INTERVAL", 1.0)
+    (tmp_path / "keys.json").write_text(KEYS.to_json())
+    identity = {"application": "etcd", "model": "prod", "model_uuid": "0123"}
+    made = Unit(etcd, tmp_path, keys=str(tmp_path / "keys.json"), interval=3600.0, **identity)
+    with contextlib.closing(made.keeper):
+        yield made
+
+
+def build_operations(unit, remote):
+    config = unit.config
+    origin = create.Origin("etcd/0", unit.folder)
+    cluster = worker.cluster_from_config(config)
+    work = unit.folder / "actions"
+    return Operations(remote, "here", origin, work, cluster, KEYS, config.claimant)
+
+
+def test_backups_are_verified_and_copied_on_a_write_once_store(
+    unit, remote, store, local, tmp_path, monkeypatch
+):
+    store.write_once = True
+    (tmp_path / "copy.json").write_text(local.settings.to_json())
+    unit.change(copy=str(tmp_path / "copy.json"))
+    first = unit.until(lambda s: s.verified_id and s.copies)
+    assert not first.problems and not first.problem_message(time.time())
+
+    # A restore gives the cluster another token, so the folder needs another owner record.
+    unit.change(token="restored", generation=2, interval=1.0)
+    with worker.cluster_from_config(unit.config).client() as client:
+        client.put("/after", "the restore")
+    later = unit.until(lambda s: s.verified_id != first.verified_id and s.copies == 2)
+    assert not later.problems and not later.write_denial
+    assert Catalog(remote, "here").read().owner.token == "restored"
+
+
+@pytest.mark.parametrize("everything", [True, False])
+def test_vanished_backups_are_reported_until_accepted(unit, remote, monkeypatch, everything):
+    first = unit.until(lambda s: s.verified_id).newest
+    operations = build_operations(unit, remote)
+    unwanted, *_ = (operations.create(lambda _: None) for _ in range(2))
+    unit.until(lambda s: s.count == 3)
+    operations.delete(unwanted.id)
+    assert not unit.until(lambda s: s.count == 2).vanished
+
+    triggered = unit.triggered
+    names = [each.name for each in remote.list() if everything or first in each.name]
+    remote.delete_all(names)
+    status = unit.until(lambda s: s.vanished)
+    assert first in status.vanished and len(status.vanished) == 1 + everything
+    assert unit.triggered > triggered and status.count <= 1
+    page = metrics.render(unit.config, status, None, time.time())
+    assert f"\netcd_backup_vanished {1 + everything}" in page
+    monkeypatch.setattr(keeper_status.FILE, "path", unit.folder / "status.json")
+    assert Topic.VANISHED_BACKUPS in {each.topic for each in advisories.check_machine("etcd/0")}
+
+    operations.create(lambda _: None, start_over=True)
+    unit.until(lambda s: not s.vanished)
