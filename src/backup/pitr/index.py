@@ -2,6 +2,9 @@
 
 rclone cannot list only the end of a folder, so a standby polls this file instead. It is only a
 hint. A restore and a promotion always list the archive.
+
+Each hour of the week has its own file. In a versioned bucket, a single file would get 8,640
+versions a day, and MinIO rewrites all versions of an object with each upload.
 """
 
 from __future__ import annotations
@@ -21,10 +24,18 @@ if TYPE_CHECKING:
     from backup.catalog.signing import Keys
     from backup.pitr.archive import Archive
 
-FILE = "index.json"
+_HOURS = 7 * 24
 LENGTH = 16
 """The number of segments in the index. A standby that has missed more lists the archive."""
 _KIND = "index"
+
+
+def file_name(segment: Segment) -> str:
+    """Return the name of the file that a standby polls while this is its newest segment.
+
+    So an index is written under the name for each of its segments.
+    """
+    return f"index-{int(segment.ended // 3600) % _HOURS}.json"
 
 
 def render(segments: Iterable[Segment], keys: Keys) -> bytes:
@@ -33,14 +44,14 @@ def render(segments: Iterable[Segment], keys: Keys) -> bytes:
     return manifest.dump_document(keys.sign(_KIND, document, time.time())).encode()
 
 
-def read(archive: Archive, keys: Keys) -> list[Segment]:
+def read(archive: Archive, name: str, keys: Keys) -> list[Segment]:
     """Return the segments in the index, or [] if it is missing, unreadable or not signed."""
     try:
-        data = archive.remote.peek(FILE, manifest.MAX_BYTES)
+        data = archive.remote.peek(name, manifest.MAX_BYTES)
         document = manifest.load_document(data.decode())
         if not keys.verify(_KIND, document):
             return []
         sizes = msgspec.convert(document.get("segments"), dict[str, int])
     except (RemoteError, ValueError, msgspec.ValidationError):
         return []
-    return [each for name, size in sizes.items() if (each := Segment.parse(name, size))]
+    return [each for item in sizes.items() if (each := Segment.parse(*item))]

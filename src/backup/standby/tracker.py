@@ -46,7 +46,8 @@ class SegmentTracker:
         """
         indexed: set[Segment] = set()
         if self._known and not self._is_quiet(primary):
-            entries = index.read(archive, primary.keys)
+            name = index.file_name(max(self._known, key=_position))
+            entries = index.read(archive, name, primary.keys)
             indexed = {each for each in entries if each.cluster_id == cluster_id}
 
         if self._is_continued_by(indexed, primary.keys):

@@ -44,10 +44,11 @@ class RecordingUploader:
             self._newest.append(segment)
         if not self._keys or time.monotonic() < self._retry_at:
             return
-        path = local.with_name(index.FILE)  # The uploader is fast only within one folder.
+        path = local.with_name("index.json")  # The uploader is fast only within one folder.
         try:
             path.write_bytes(index.render(self._newest, self._keys))
-            self._uploader.put(path, index.FILE)
+            for each in set(map(index.file_name, self._newest)):
+                self._uploader.put(path, each)
         except (RemoteError, OSError) as error:
             log.warning("Cannot write the archive's index, so standbys list instead: %s", error)
             self._retry_at = time.monotonic() + _RETRY

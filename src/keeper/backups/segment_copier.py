@@ -118,7 +118,8 @@ class SegmentCopier:
         if config.export_fingerprint and self._newest != before:
             content = index.render(self._newest, config.signing_keys())
             try:
-                Archive(remote, config.folder).remote.put_bytes(index.FILE, content)
+                for name in set(map(index.file_name, self._newest)):
+                    Archive(remote, config.folder).remote.put_bytes(name, content)
             except RemoteError as error:
                 log.debug("Cannot write the archive's index on the secondary remote: %s", error)
 

@@ -50,7 +50,7 @@ def save_archive_files(keys: Any) -> None:
     index, journal = load("backup.pitr.index"), load("backup.pitr.journal")
     name = (HERE / "segment-name.txt").read_text()
     segment = load("backup.pitr.archive").Segment.parse(name, 321)
-    save(index.FILE, index.render([segment], keys).decode())
+    save("index.json", index.render([segment], keys).decode())
     journal.append(HERE / journal.FILE, segment)
 
 

@@ -182,7 +182,7 @@ def test_stored_segment_name_is_read_back(path):
 @samples("index.json")
 def test_stored_archive_index_and_journal_are_read_back(path):
     remote = types.SimpleNamespace(peek=lambda name, _: path.with_name(name).read_bytes())
-    indexed = index.read(types.SimpleNamespace(remote=remote), keys_beside(path))
+    indexed = index.read(types.SimpleNamespace(remote=remote), path.name, keys_beside(path))
     name = path.with_name("segment-name.txt").read_text()
     for found in (indexed, journal.read(journal.FILE.beside(path).path)):
         assert [(each.name, each.size) for each in found] == [(name, 321)]

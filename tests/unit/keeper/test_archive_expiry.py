@@ -123,6 +123,6 @@ def test_archive_stays_usable_while_its_segments_expire(bucket, config, tmp_path
         reach = round((bucket.now - since) / DAY)
         assert min(day, retention, 25) <= reach <= 30
         assert found.plan_rebuild(last - 10 * reach)
-        assert index.read(recorded, KEYS)
+        assert index.read(recorded, index.file_name(segment), KEYS)
         for _ in ("by listing", "through the index, which may be out of date"):
             assert tracker.poll(recorded, primary, 7, base)[-1].last == last

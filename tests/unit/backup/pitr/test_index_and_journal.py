@@ -21,7 +21,6 @@ from support import keeper_config, memory_store
 from support.scheduled_unit import build_copy_job
 
 KEYS = Keys().rotated(1.0)
-INDEX = f"here/archive/{index.FILE}"
 
 
 class Store(memory_store.Store):
@@ -48,6 +47,7 @@ class Site:
         self.archive, self.tracker = Archive(self.store, "here"), tracker.SegmentTracker()
         self.written: list[Segment] = []
         self.now = 1000.0
+        self.written_at = time.time() // 3600 * 3600
         monkeypatch.setattr(time, "monotonic", lambda: self.now)
         self.file.write_bytes(b"changes")
         self.restart(KEYS)
@@ -58,10 +58,14 @@ class Site:
 
     def write(self, count: int = 1) -> None:
         for _ in range(count):
-            revision, at = len(self.written) + 2, float(int(time.time()))
+            revision, at = len(self.written) + 2, self.written_at
             digest = hashlib.sha256(b"changes").hexdigest()[:32]
             self.written.append(Segment(7, revision, revision, at, at, digest).signed(KEYS, at))
             self.uploader.put(self.file, self.written[-1].name)
+
+    @property
+    def index(self) -> str:
+        return f"here/archive/{index.file_name(self.written[-1])}"
 
     def poll(self, store: Store | None = None) -> list[Segment]:
         archive = Archive(store or self.store, "here")
@@ -85,6 +89,15 @@ def test_current_index_saves_every_listing(site):
     assert not site.store.listings
 
 
+def test_index_moves_to_another_file_each_hour_without_a_listing(site):
+    for _ in range(8 * 24 * 2):
+        site.written_at += 1800
+        site.write()
+        assert site.poll() == site.written
+    assert not site.store.listings
+    assert sum("index" in name for name in site.store.objects) == 7 * 24
+
+
 def test_standby_that_missed_too_much_lists(site):
     site.write(index.LENGTH + 1)
     assert site.poll() == site.written
@@ -93,10 +106,10 @@ def test_standby_that_missed_too_much_lists(site):
 @pytest.mark.parametrize("fault", ["missing", "cut", "forged"])
 def test_unusable_index_is_ignored(site, fault):
     site.write(2)
-    good = site.store.objects.pop(INDEX)
+    good = site.store.objects.pop(site.index)
     if fault != "missing":
         forged = index.render(site.written[:3], Keys().rotated(1.0))
-        site.store.objects[INDEX] = good[:-9] if fault == "cut" else forged
+        site.store.objects[site.index] = good[:-9] if fault == "cut" else forged
     assert site.poll() == site.written
 
 
@@ -110,7 +123,7 @@ def test_stale_index_delays_the_standby_only_once(site):
 
 def test_doubt_finds_a_segment_that_the_index_omits(site):
     site.write(2)
-    site.store.objects[INDEX] = index.render(site.written[::2], KEYS)
+    site.store.objects[site.index] = index.render(site.written[::2], KEYS)
     assert site.poll() != site.written
     site.now += 60
     site.tracker.doubt()
@@ -119,7 +132,7 @@ def test_doubt_finds_a_segment_that_the_index_omits(site):
 
 def test_failing_index_stops_no_upload(site, monkeypatch):
     def put(local, name):
-        if name == index.FILE:
+        if name.startswith("index"):
             raise RemoteError(error_map.Kind.LOCKED, "locked")
         site.archive.remote.put_bytes(name, local.read_bytes())
 
