@@ -172,6 +172,9 @@ def to_error(
     for sign, why in _NO_CREDENTIALS.items():
         if sign in stderr:
             return RemoteError(Kind.CREDENTIALS, f"{location} has no credentials: {why}")
+    if "in --s3-version-at mode" in stderr:
+        why = "rclone-config sets version_at. Remove that line once you have restored"
+        return RemoteError(Kind.READ_ONLY, f"{location} is read-only, because {why}")
     kind, reason = classify(code, stderr, location, secrets)
     absent = kind is Kind.NOT_FOUND and code == _FOLDER_NOT_FOUND and not listed
     message = f"{location} {_PHRASES[kind]}{reason}"

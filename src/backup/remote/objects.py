@@ -234,7 +234,9 @@ class Objects(Process):
             keys = keys.union(*map(self._list_keys, {name.rpartition("/")[0] for name in names}))
         if stored := [encryption.stored_name(name, key) for name in names for key in sorted(keys)]:
             listed = "\n".join(stored).encode()
-            self._run(["delete", *named_on_stdin(names), self._path("")], listed, BULK_TIMEOUT)
+            self._run(
+                ["delete", *self._named_on_stdin(names), self._path("")], listed, BULK_TIMEOUT
+            )
 
     def abort_uploads(self, older: float) -> None:
         """Abort unfinished multipart uploads on an S3 store.
@@ -264,6 +266,21 @@ class Objects(Process):
         )
         return ["--max-depth", "2", *filters, "--filter=- *", self._path(folder)]
 
+    def _named_on_stdin(self, names: Sequence[str]) -> Sequence[str]:
+        """Return the arguments that limit rclone to the objects named on its standard input.
+
+        For a few names, rclone is set to request each object directly. By default it would load
+        the whole folder listing into memory, and an archive that cannot be pruned may have
+        millions of segments. For many names, the listing is used because it takes fewer requests.
+        With `version_at`, rclone 1.60 finds an object only in a listing.
+        """
+        by_name = len(names) <= _MAX_BY_NAME and "version_at" not in self.settings.store_options
+        return [
+            "--files-from-raw",
+            "-",
+            *(["--no-traverse", "--checkers", "8"] if by_name else []),
+        ]
+
     def _path(self, name: str) -> str:
         return join(self.settings.path, name)
 
@@ -275,17 +292,6 @@ def _read_names(listed: bytes) -> tuple[str, ...]:
 def escape(name: str) -> str:
     """Return the pattern of an rclone filter that matches only this name."""
     return re.sub(r"([\\*?\[\]{}])", r"\\\1", name)
-
-
-def named_on_stdin(names: Sequence[str]) -> list[str]:
-    """Return the arguments that limit rclone to the objects named on its standard input.
-
-    For a few names, rclone is set to request each object directly. By default it would load the
-    whole folder listing into memory, and an archive that cannot be pruned may have millions of
-    segments. For many names, the listing is used because it takes fewer requests.
-    """
-    by_name = ["--no-traverse", "--checkers", "8"] if len(names) <= _MAX_BY_NAME else []
-    return ["--files-from-raw", "-", *by_name]
 
 
 def join(path: str, name: str) -> str:

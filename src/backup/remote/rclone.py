@@ -500,7 +500,7 @@ class Remote(Objects):
             self._find_readable(missing[0])  # The caller would take it for damaged.
 
     def _get_all(self, names: Sequence[str], local: pathlib.Path, largest: int, key: str) -> None:
-        command = ["copy", "--transfers", "8", *_NO_MD5, *objects.named_on_stdin(names)]
+        command = ["copy", "--transfers", "8", *_NO_MD5, *self._named_on_stdin(names)]
         largest = max([largest, *(path.stat().st_size for path in local.iterdir())])
         if names and (
             too_large := self._mirror(command, local, largest, key, "\n".join(names).encode())
