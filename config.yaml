@@ -141,6 +141,13 @@ options:
       configuration file. The optional field environment holds variables such as AWS_ROLE_ARN, one
       NAME=value per line. Quotes, comments and export are accepted. The optional field ca-cert
       holds the PEM certificate of a store's private CA, which is trusted beside the system's CAs.
+  backup-passphrase:
+    type: secret
+    description: |
+      A Juju user secret, granted to this application, whose field passphrase encrypts all that is
+      stored on any remote. It needs at least 12 characters. Keep a copy outside Juju: without it,
+      no backup can be restored. To change it, put the earlier passphrases in the field previous,
+      one per line. passphrase=off stops encrypting.
   backup-interval:
     type: string
     default: 1h

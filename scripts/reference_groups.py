@@ -5,9 +5,9 @@ OPTIONS = {
         "backup-interval backup-retention archive quota-backend-bytes authentication paused"
     ),
     "Store backups": (
-        "backup-remote rclone-config backup-copy-remote cluster-name archive-interval"
-        " archive-retention backup-bandwidth backup-compact s3-encryption s3-kms-key-id"
-        " local-snapshot-interval"
+        "backup-remote rclone-config backup-passphrase backup-copy-remote cluster-name"
+        " archive-interval archive-retention backup-bandwidth backup-compact s3-encryption"
+        " s3-kms-key-id local-snapshot-interval"
     ),
     "Set addresses": "port peer-port metrics-port client-address certificate-extra-sans",
     "Secure access": (

@@ -1,4 +1,4 @@
-"""The `rclone-config` secret, in which the operator defines remotes for backups."""
+"""The operator's secrets for rclone: `rclone-config` and `backup-passphrase`."""
 
 from __future__ import annotations
 
@@ -15,15 +15,23 @@ def read(model: ops.Model, options: Mapping[str, object]) -> tuple[str | None, s
 
     The first is None if the option `rclone-config` is unset, and "" if the secret is unreadable.
     """
-    uri = options.get("rclone-config")
-    if not uri:
+    content = read_fields(model, options, "rclone-config")
+    if content is None:
         return None, "", ""
-    try:
-        content = model.get_secret(id=str(uri)).get_content(refresh=True)
-    except (ops.SecretNotFoundError, ops.ModelError):
-        return "", "", ""
     return (
         content.get("rclone-conf", ""),
         content.get("environment", ""),
         content.get("ca-cert", ""),
     )
+
+
+def read_fields(
+    model: ops.Model, options: Mapping[str, object], option: str
+) -> Mapping[str, str] | None:
+    """Return the fields of an option's secret: None if it is unset, and {} if it is unreadable."""
+    if not (uri := options.get(option)):
+        return None
+    try:
+        return model.get_secret(id=str(uri)).get_content(refresh=True)
+    except (ops.SecretNotFoundError, ops.ModelError):
+        return {}

@@ -103,13 +103,14 @@ def match_encryption(
 ) -> RemoteSettings | None:
     """Return the keeper's secondary remote, with the passphrases of its primary remote.
 
-    The keeper stays on its previous primary remote if new settings fail. Its copies must not lose
-    their encryption meanwhile, so the result is None if they would be in clear text.
+    The keeper stays on its previous primary remote if new settings fail. So the result is None if
+    the copies would be in clear text, although the settings of either remote ask for encryption.
     """
     if primary is None or copy is None:
         return copy
-    copy = structs.replace(copy, passphrases=primary.passphrases)
-    return None if primary.is_encrypted and not copy.is_encrypted else copy
+    matched = structs.replace(copy, passphrases=primary.passphrases)
+    is_wanted = primary.is_encrypted or copy.is_encrypted
+    return None if is_wanted and not matched.is_encrypted else matched
 
 
 def choose_copy(first: Choice, second: Choice) -> Choice:

@@ -424,6 +424,7 @@ REASONS: Mapping[str, Reason] = {
             "Expired backups cannot be deleted: …",
             "The archive of changes is …",
             "The secret rclone-config cannot be read: …",
+            "The secret backup-passphrase …",
             "Two s3-credentials relations exist. …",
             "The data of the s3-credentials relation cannot be read",
             "Waiting for … S3 credentials…",

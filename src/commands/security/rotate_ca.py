@@ -33,9 +33,9 @@ def _rotate_ca(host: ActionHost, domain: str, confirm: bool) -> dict[str, Any]:
         planned["warning"] = cross_model_warning(remote)
     if domain == rotation_record.CLIENT and node.peers.state().get(EXPORT_KEY):
         planned["standby"] = (
-            "A standby cannot learn the new CA's key by itself. Once the rotation has started, "
-            f"run {juju_run.quoted(node.unit, 'export-credentials')}, and update the "
-            "standby's secret"
+            "The export lacks the new CA's key. Once the rotation has started, run "
+            f"{juju_run.quoted(node.unit, 'export-credentials')}, and replace your saved copy "
+            "and any standby's secret"
         )
     if not confirm:
         command = juju_run.command(node.unit, f"rotate-ca domain={domain} confirm=true")

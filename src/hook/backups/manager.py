@@ -17,7 +17,7 @@ from backup.catalog.owner import RetentionOptions
 from backup.catalog.repository import Catalog
 from backup.catalog.write_access import Claimant
 from backup.continuity.missing import FolderMemory
-from backup.remote import rclone, selection
+from backup.remote import encryption, rclone, selection
 from backup.remote.error_map import RemoteError
 from cluster.analysis import revision_bump
 from cluster.model.generation import RemoteBackup, Source
@@ -127,17 +127,19 @@ class Backups:
         way = (config, settings.backup_bandwidth, environment, processes.proxies(), ca)
         chosen = selection.choose(related, settings.backup_remote, *way)
         second = selection.choose(selection.OFF, settings.backup_copy_remote, *way)
-        copy = selection.choose_copy(chosen, second)
         model = charm.model
+        secret = rclone_config.read_fields(model, charm.config, encryption.OPTION)
+        chosen, second = selection.encrypt((chosen, second), secret)
+        copy = selection.choose_copy(chosen, second)
         folder = repository.folder(model.name, model.uuid, charm.app.name, settings.cluster_name)
         return cls(node, chosen, folder, copy)
 
     def configure_keeper(self) -> BackupProblem | None:
         """Write the keeper's configuration, and return any problem with the backups.
 
-        A new remote must pass a write, read and delete test before it is used. The keeper
-        continues with the previous remote until then, and while the new settings are invalid or
-        unreadable.
+        A new remote must pass a write, read and delete test before it is used, and its passphrases
+        must fit the folder. The keeper continues with the previous remote until then, and while
+        the new settings are invalid or unreadable.
         """
         self.node.root.reclaim_ownership()  # See `keeper.backups.root_access`.
         snapshot_lists.publish_snapshots(self.node)
@@ -149,13 +151,14 @@ class Backups:
             self._share_folder_memory(settings)
         self._track_related_remote(settings)
         unread = self._copy.state is selection.RemoteState.UNREADABLE
+        copy = keeper_files.COPY.read() if unread else self._copy.settings
         systemd_unit.ensure(
             self.node.charm_dir,
             self._keeper_config(),
             settings,
             self._chosen.settings,
             self.keys,
-            keeper_files.COPY.read() if unread else self._copy.settings,
+            selection.match_encryption(settings, copy),
         )
         if problem:
             return problem
@@ -191,8 +194,8 @@ class Backups:
         state = self._chosen.state
         if state is selection.RemoteState.OFF:
             return None, None
+        before = keeper_files.REMOTE.read()
         if settings is None:
-            before = keeper_files.REMOTE.read()
             sentence = self._chosen.message
             if before and state is selection.RemoteState.INVALID:
                 sentence += ". Backups still go to the previous remote"
@@ -203,10 +206,12 @@ class Backups:
             )
         try:
             if CHECKED.read() != settings.fingerprint and not self.only_reads():
-                rclone.Remote(settings).check()
+                remote = rclone.Remote(settings)
+                known = before.passphrases.keys if before else []
+                Catalog(remote, self.folder).check_passphrases(known)
+                remote.check()
                 CHECKED.write(settings.fingerprint)
         except RemoteError as error:
-            before = keeper_files.REMOTE.read()
             if before is None or before == settings:
                 return before, BackupProblem(
                     f"Backups are not running: {error}", transient=error.transient

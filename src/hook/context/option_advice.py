@@ -8,7 +8,7 @@ import msgspec
 
 from cluster.analysis import wording
 from cluster.model.advisory import Advisory, Topic
-from hook.context.settings import OPTIONS, Settings
+from hook.context.settings import OPTIONS, SECRET_OPTIONS, Settings
 from values import classic_options
 
 if TYPE_CHECKING:
@@ -20,6 +20,7 @@ _NEED_REMOTE = (
     "archive-interval",
     "archive-retention",
     "rclone-config",
+    "backup-passphrase",
     "backup-interval",
     "backup-retention",
     "backup-bandwidth",
@@ -28,7 +29,6 @@ _NEED_REMOTE = (
     "recover-total-loss",
 )
 _DEFRAG = ("auto-defrag-window", "auto-defrag-free-percent", "auto-defrag-free-bytes")
-_SECRETS = ("rclone-config", "take-over-credentials", "standby-of")
 _Idle = tuple[tuple[str, ...], str]
 """Some options, and why they have no effect. In the remedy, OPTIONS stands for their names."""
 
@@ -76,7 +76,7 @@ def _list_set_options(settings: Settings, given: Raw) -> set[str]:
     }
     if str(given.get(classic_options.CHANNEL, "")).strip().lower() not in ("", "auto"):
         found.add(classic_options.CHANNEL)
-    return found | {name for name in _SECRETS if given.get(name)}
+    return found | {name for name in SECRET_OPTIONS if given.get(name)}
 
 
 def _list_idle_backups(settings: Settings, deployment: Deployment) -> Iterator[_Idle]:

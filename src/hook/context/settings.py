@@ -47,7 +47,8 @@ _DURATIONS = (
     *("archive_interval", "archive_retention", "authority_overlap"),
 )
 """The fields in which a slip would delete backups or lock clients out."""
-_NOT_RECORDED = ("rclone-config", "take-over-credentials", "standby-of", "paused")
+SECRET_OPTIONS = ("rclone-config", "backup-passphrase", "take-over-credentials", "standby-of")
+_NOT_RECORDED = (*SECRET_OPTIONS, "paused")
 """Options that never fall back to their previous values when another option is unusable."""
 
 

@@ -42,7 +42,7 @@ def test_off_keeps_the_previous_passphrases():
     "fields",
     [
         {"previous": TEXT},
-        {"passphrase": TEXT, "previus": TEXT},
+        {"passphrase": TEXT, "earlier": TEXT},
         {"passphrase": f"{TEXT}\n{TEXT} staple"},
         {"passphrase": "horse"},
         {"passphrase": "horse" * 300},
@@ -77,6 +77,11 @@ def test_own_crypt_remote_is_never_copied_in_clear_text():
     assert selection.choose_copy(*selection.encrypt(remotes, SECRET)).settings.key
     assert selection.choose_copy(remotes[0], choose("own:copies")).settings
     assert selection.choose_copy(*reversed(remotes)).settings
+
+
+def test_no_copy_in_clear_text_while_the_keeper_lacks_the_new_passphrase():
+    _, copy = selection.encrypt((RELATED, choose("far:copies")), SECRET)
+    assert selection.match_encryption(RELATED.settings, copy.settings) is None
 
 
 def test_fingerprint_changes_with_each_passphrase():

@@ -311,6 +311,7 @@ def test_previous_remote_is_kept_if_new_one_is_unusable(
     def check(_: object) -> None:
         raise RemoteError(kind, said)
 
+    monkeypatch.setattr(rclone.Remote, "list", lambda _: ())
     monkeypatch.setattr(rclone.Remote, "check", check)
     chosen = selection.choose(selection.OFF, path, config)
     problem = Backups(fake_unit.create(tmp_path), chosen, "here").configure_keeper()

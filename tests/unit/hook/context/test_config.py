@@ -26,7 +26,7 @@ RANGES = {each.name: each.limits for each in charm_settings.OPTIONS.values() if 
 
 def test_every_option_is_declared_with_its_default():
     declared = {each.name: each.default for each in charm_settings.OPTIONS.values()}
-    read_elsewhere = {"client-address", "rclone-config", "standby-of", "take-over-credentials"}
+    read_elsewhere = {"client-address", *charm_settings.SECRET_OPTIONS}
     read_elsewhere |= {classic_options.CHANNEL, *classic_options.ALIASES.values()}
     assert OPTIONS.keys() ^ declared.keys() == read_elsewhere
     assert all(declared.get(name, default) == default for name, default in DEFAULTS.items())

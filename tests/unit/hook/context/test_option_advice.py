@@ -59,6 +59,7 @@ REJECTED_ALONE = {"s3-kms-key-id": "key"}
 IDLE_ALONE = {
     # The option's value, and the options and the facts that give it an effect.
     "rclone-config": ("secret:a", REMOTE, {}),
+    "backup-passphrase": ("secret:a", {}, {"related": ["s3-credentials"]}),
     "backup-interval": ("2h", REMOTE, {}),
     "backup-retention": ("last=3", REMOTE, {}),
     "backup-bandwidth": (1000, {}, {"related": ["s3-credentials"]}),
