@@ -12,7 +12,6 @@ groups:
         for: 3m
         labels: {severity: critical}
         annotations:
-          runbook_url: docs/troubleshooting/alerts.md#etcdmemberdown
           summary: etcd on {{ $labels.juju_unit }} is not responding
           description: Run `juju status` to see the cause and the fix.
       - alert: EtcdMemberSilent
@@ -22,7 +21,6 @@ groups:
         for: 3m
         labels: {severity: warning}
         annotations:
-          runbook_url: docs/troubleshooting/alerts.md#etcdmembersilent
           summary: Member {{ $labels.member }} of {{ $labels.juju_application }} is unreachable
           description: >-
             Start its machine, or fix the network to it. If the machine is lost for good, follow
@@ -37,7 +35,6 @@ groups:
         for: 10m
         labels: {severity: critical}
         annotations:
-          runbook_url: docs/troubleshooting/alerts.md#etcdmembersmissing
           summary: Only {{ $value }} members of {{ $labels.juju_application }} are responding
           description: Run `juju status` to see which member is missing and what to do.
       - alert: EtcdQuorumAtRisk
@@ -49,7 +46,6 @@ groups:
         for: 3m
         labels: {severity: critical}
         annotations:
-          runbook_url: docs/troubleshooting/alerts.md#etcdquorumatrisk
           summary: "{{ $labels.juju_application }} will lose quorum if one more member fails"
           description: Run `juju status` to find the unreachable member. Bring it back, or replace its unit.
       - alert: EtcdQuorumLost
@@ -59,7 +55,6 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          runbook_url: docs/troubleshooting/alerts.md#etcdquorumlost
           summary: "{{ $labels.juju_application }} has lost quorum and cannot accept writes"
           description: Run `juju status` to see how to recover.
       - alert: EtcdNothingScraped
@@ -67,7 +62,6 @@ groups:
         for: 10m
         labels: {severity: critical}
         annotations:
-          runbook_url: docs/troubleshooting/alerts.md#etcdnothingscraped
           summary: No metrics are arriving from any unit of {{ $labels.juju_application }}
           description: All machines, or their monitoring agents, may be down. Check `juju status`.
       - alert: EtcdNotScraped
@@ -75,7 +69,6 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          runbook_url: docs/troubleshooting/alerts.md#etcdnotscraped
           summary: Cannot scrape the metrics of {{ $labels.juju_unit }}
           description: Run `juju ssh {{ $labels.juju_unit }} systemctl status etcd-keeper` to see why.
       - alert: EtcdKeeperTaskFailing
@@ -83,7 +76,6 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          runbook_url: docs/troubleshooting/alerts.md#etcdkeepertaskfailing
           summary: The background task {{ $labels.task }} keeps failing on {{ $labels.juju_unit }}
           description: Run `juju ssh {{ $labels.juju_unit }} sudo journalctl -u etcd-keeper` to see why.
       - alert: EtcdCrashed
@@ -93,7 +85,6 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          runbook_url: docs/troubleshooting/alerts.md#etcdcrashed
           summary: "etcd on {{ $labels.juju_unit }} crashed in the last day: {{ $labels.cause }}"
           description: "Crashes in that time: {{ $value }}. Run `juju run {{ $labels.juju_unit }} health`."
       - alert: EtcdPaused
@@ -103,7 +94,6 @@ groups:
         for: 4h
         labels: {severity: warning}
         annotations:
-          runbook_url: docs/troubleshooting/alerts.md#etcdpaused
           summary: The automation of {{ $labels.juju_application }} has been paused for four hours
           description: >-
             The charm repairs nothing while it is paused. If the maintenance is over, run
@@ -113,7 +103,6 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          runbook_url: docs/troubleshooting/alerts.md#etcdnoleader
           summary: etcd on {{ $labels.juju_unit }} has no leader
           description: This member cannot accept writes. Run `juju status` to see what to do.
       # A member hands over leadership when it restarts, so each restart excuses one change. An
@@ -126,7 +115,6 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          runbook_url: docs/troubleshooting/alerts.md#etcdleaderchanges
           summary: etcd on {{ $labels.juju_unit }} saw {{ $value | printf "%.0f" }} leader changes in 15 minutes
           description: The disks or the network may be too slow for the configured election-timeout.
       # Watches are left out, because etcd counts a closed watch as Unavailable. So are mistakes of
@@ -141,7 +129,6 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          runbook_url: docs/troubleshooting/alerts.md#etcdfailedrequests
           summary: etcd on {{ $labels.juju_unit }} fails {{ $value | humanizePercentage }} of requests
           description: >-
             Clients get errors from this member. To look for the cause, run
@@ -154,7 +141,6 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          runbook_url: docs/troubleshooting/alerts.md#etcdslowrequests
           summary: Requests to {{ $labels.juju_unit }} take {{ $value | humanizeDuration }} (p99)
           description: >-
             The disk or the network is slow, or clients read large ranges. Run
@@ -165,7 +151,6 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          runbook_url: docs/troubleshooting/alerts.md#etcdfailedproposals
           summary: etcd on {{ $labels.juju_unit }} failed to commit {{ $value | printf "%.0f" }} writes in five minutes
           description: >-
             Writes time out, or their clients give up. To look for the cause, run
@@ -178,7 +163,6 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          runbook_url: docs/troubleshooting/alerts.md#etcdslowpeers
           summary: A round trip from {{ $labels.juju_unit }} to a peer takes {{ $value | humanizeDuration }}
           description: >-
             This delays writes, and can cause elections. To see which peer is slow, run
@@ -190,7 +174,6 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          runbook_url: docs/troubleshooting/alerts.md#etcdslowfsync
           summary: WAL fsync on {{ $labels.juju_unit }} takes {{ $value | humanizeDuration }} (p99)
           description: Move etcd's data to a faster or dedicated disk by attaching the `data` storage.
       - alert: EtcdSlowCommit
@@ -200,7 +183,6 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          runbook_url: docs/troubleshooting/alerts.md#etcdslowcommit
           summary: Database commits on {{ $labels.juju_unit }} take {{ $value | humanizeDuration }} (p99)
           description: Move etcd's data to a faster or dedicated disk by attaching the `data` storage.
       # The shorter window excludes a single step, such as an import or a restore.
@@ -222,7 +204,6 @@ groups:
         for: 20m
         labels: {severity: warning}
         annotations:
-          runbook_url: docs/troubleshooting/alerts.md#etcddatabasefillingup
           summary: The database on {{ $labels.juju_unit }} will reach its quota within four hours
           description: >-
             The whole cluster then rejects writes. To see what fills the database, run
@@ -237,7 +218,6 @@ groups:
         for: 10m
         labels: {severity: critical}
         annotations:
-          runbook_url: docs/troubleshooting/alerts.md#etcddatabasenearquota
           summary: The database on {{ $labels.juju_unit }} uses {{ $value | humanizePercentage }} of its quota
           description: >-
             When the quota is reached, the whole cluster rejects writes. The charm discards old
@@ -247,7 +227,6 @@ groups:
         expr: etcd_charm_nospace_recoveries{%%juju_topology%%} > 0
         labels: {severity: warning}
         annotations:
-          runbook_url: docs/troubleshooting/alerts.md#etcddatabasewasfull
           summary: The database on {{ $labels.juju_unit }} reached its quota within the last hour
           description: >-
             The cluster rejected writes until the charm had freed space. The database will fill up
@@ -257,7 +236,6 @@ groups:
         for: 10m
         labels: {severity: critical}
         annotations:
-          runbook_url: docs/troubleshooting/alerts.md#etcddisknearlyfull
           summary: Only {{ $value | humanize1024 }}B is free on the data disk of {{ $labels.juju_unit }}
           description: >-
             etcd stops when the disk is full. To see what uses the space, run
@@ -273,7 +251,6 @@ groups:
         for: 1h
         labels: {severity: info}
         annotations:
-          runbook_url: docs/troubleshooting/alerts.md#etcddatabasefragmented
           summary: Over half of the database file on {{ $labels.juju_unit }} is unused
           description: >-
             Automatic defragmentation has been due for an hour but has not run. For the reason, see
@@ -283,7 +260,6 @@ groups:
         expr: etcd_charm_alarms{%%juju_topology%%} > 0
         labels: {severity: critical}
         annotations:
-          runbook_url: docs/troubleshooting/alerts.md#etcdalarmarmed
           summary: etcd has raised the {{ $labels.alarm }} alarm
           description: >-
             The cluster rejects writes. For NOSPACE, the charm compacts, defragments and disarms
@@ -295,14 +271,12 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          runbook_url: docs/troubleshooting/alerts.md#etcdmemberstalled
           summary: etcd on {{ $labels.juju_unit }} runs but serves no reads
           description: Run `juju status` to see whether it is hung, busy or waiting for its disk.
       - alert: EtcdMemberDiverged
         expr: etcd_charm_member_fault{fault=~"diverged|disputed",%%juju_topology%%} == 1
         labels: {severity: critical}
         annotations:
-          runbook_url: docs/troubleshooting/alerts.md#etcdmemberdiverged
           summary: The data on {{ $labels.juju_unit }} differs from that of other members
           description: >-
             Clients of this member may read wrong data. The charm replaces the member if a
@@ -314,7 +288,6 @@ groups:
           etcd_charm_data_check_overdue_seconds{%%juju_topology%%} offset 15m > 0
         labels: {severity: warning}
         annotations:
-          runbook_url: docs/troubleshooting/alerts.md#etcddatacheckoverdue
           summary: The check of the data on {{ $labels.juju_unit }} is overdue
           description: >-
             Damage to this member's data would go unnoticed: {{ $labels.cause }}.
@@ -328,7 +301,6 @@ groups:
         for: 30m
         labels: {severity: warning}
         annotations:
-          runbook_url: docs/troubleshooting/alerts.md#etcdlearnerstays
           summary: A member of {{ $labels.juju_application }} has been a learner for an hour
           description: >-
             The learner is not catching up. Run `juju status` to find it, then check its disk and
@@ -338,7 +310,6 @@ groups:
         for: 30m
         labels: {severity: warning}
         annotations:
-          runbook_url: docs/troubleshooting/alerts.md#etcdoutdated
           summary: etcd {{ $labels.version }} on {{ $labels.juju_unit }} is unsupported or lacks fixes
           description: Run `juju run {{ $labels.juju_unit }} health` to see the missing fixes and the release to attach.
       - alert: EtcdMemberCountMismatch
@@ -353,7 +324,6 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          runbook_url: docs/troubleshooting/alerts.md#etcdmembercountmismatch
           summary: >-
             {{ $labels.juju_application }} has {{ $value }} etcd members but a different number of
             Juju units
@@ -363,7 +333,6 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          runbook_url: docs/troubleshooting/alerts.md#etcdexpiryneedsaction
           summary: On {{ $labels.juju_unit }}, {{ $labels.subject }} has {{ $value | printf "%.1f" }} days left
           description: "{{ $labels.remedy }}."
       - alert: EtcdCertificateEnds
@@ -373,7 +342,6 @@ groups:
         for: 10m
         labels: {severity: critical}
         annotations:
-          runbook_url: docs/troubleshooting/alerts.md#etcdcertificateends
           summary: The {{ $labels.certificate }} certificate of {{ $labels.juju_unit }} expires in {{ $value | printf "%.1f" }} days
           description: >-
             Automatic renewal was due when a third of the certificate's lifetime was left, but has
@@ -385,7 +353,6 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          runbook_url: docs/troubleshooting/alerts.md#etcdauthorityends
           summary: A CA of {{ $labels.juju_unit }} ({{ $labels.certificate }}) expires in {{ $value | printf "%.1f" }} days
           description: >-
             When the CA expires, every certificate that it signed stops working. For details, run
@@ -399,7 +366,6 @@ groups:
         for: 10m
         labels: {severity: critical}
         annotations:
-          runbook_url: docs/troubleshooting/alerts.md#etcdauthorityendssoon
           summary: A CA of {{ $labels.juju_unit }} ({{ $labels.certificate }}) expires in {{ $value | printf "%.1f" }} days
           description: >-
             When the CA expires, every certificate that it signed stops working. For details, run
@@ -416,7 +382,6 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          runbook_url: docs/troubleshooting/alerts.md#etcdbackuptooold
           summary: >-
             Writes to {{ $labels.juju_application }} in the last {{ $value | humanizeDuration }} are
             not backed up
@@ -428,7 +393,6 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          runbook_url: docs/troubleshooting/alerts.md#etcdbackupfails
           summary: The last {{ $value }} backup attempts on {{ $labels.juju_unit }} failed
           description: Run `juju run {{ $labels.juju_unit }} health` to see why.
       - alert: EtcdBackupsMissing
@@ -436,7 +400,6 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          runbook_url: docs/troubleshooting/alerts.md#etcdbackupsmissing
           summary: The backup folder has lost its backups, as seen from {{ $labels.juju_unit }}
           description: >-
             This unit takes no backups. Mount the folder's disk, or put the backups back. If you
@@ -447,7 +410,6 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          runbook_url: docs/troubleshooting/alerts.md#etcdbackupsvanished
           summary: Backups vanished before their retention ended, as seen from {{ $labels.juju_unit }}
           description: >-
             Something other than the charm deleted or damaged backups. Check the store's access log
@@ -459,7 +421,6 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          runbook_url: docs/troubleshooting/alerts.md#etcdbehinditsbackups
           summary: The cluster {{ $labels.juju_application }} went back in time, and takes no backups
           description: >-
             Its backups have writes that it lacks, as after a revert to a VM snapshot. Run
@@ -473,7 +434,6 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          runbook_url: docs/troubleshooting/alerts.md#etcdarchivelate
           summary: The change archive of {{ $labels.juju_application }} is {{ $value | humanizeDuration }} behind
           description: Run `juju run {{ $labels.juju_application }}/leader health` to see why.
       - alert: EtcdArchiveStopped
@@ -485,7 +445,6 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          runbook_url: docs/troubleshooting/alerts.md#etcdarchivestopped
           summary: No unit of {{ $labels.juju_application }} is archiving changes
           description: Run `juju run {{ $labels.juju_application }}/leader health` to see why.
       - alert: EtcdArchiveNotProven
@@ -499,7 +458,6 @@ groups:
         for: 1h
         labels: {severity: warning}
         annotations:
-          runbook_url: docs/troubleshooting/alerts.md#etcdarchivenotproven
           summary: >-
             The change archive of {{ $labels.juju_application }} was last verified
             {{ $value | humanizeDuration }} earlier than its backups
@@ -513,7 +471,6 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          runbook_url: docs/troubleshooting/alerts.md#etcdarchivenotcopied
           summary: >-
             The change archive on the secondary remote of {{ $labels.juju_application }} is
             {{ $value | humanizeDuration }} behind
@@ -527,7 +484,6 @@ groups:
         for: 1h
         labels: {severity: warning}
         annotations:
-          runbook_url: docs/troubleshooting/alerts.md#etcdbackupnotproven
           summary: The newest verified backup of {{ $labels.juju_application }} is {{ $value | humanizeDuration }} old
           description: >-
             Run `juju run {{ $labels.juju_application }}/leader verify-backup --wait=1h` to verify a
@@ -536,7 +492,6 @@ groups:
         expr: etcd_backup_last_error{%%juju_topology%%, of="proof"} > 0
         labels: {severity: critical}
         annotations:
-          runbook_url: docs/troubleshooting/alerts.md#etcdprooffailed
           summary: The newest backup of {{ $labels.juju_application }} failed verification
           description: >-
             {{ $labels.error }}. To take a new backup, run
@@ -552,7 +507,6 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          runbook_url: docs/troubleshooting/alerts.md#etcdbackupnotcopied
           summary: >-
             The backups on the secondary remote of {{ $labels.juju_application }} are
             {{ $value | humanizeDuration }} behind
@@ -564,7 +518,6 @@ groups:
         for: 10m
         labels: {severity: critical}
         annotations:
-          runbook_url: docs/troubleshooting/alerts.md#etcdstandbylate
           summary: The standby {{ $labels.juju_unit }} is {{ $value | humanizeDuration }} behind its primary
           description: A promotion now would lose that much. Run `juju status` for the standby and for the primary.
       - alert: EtcdStandbyNeedsAttention
@@ -574,6 +527,5 @@ groups:
         for: 30m
         labels: {severity: warning}
         annotations:
-          runbook_url: docs/troubleshooting/alerts.md#etcdstandbyneedsattention
           summary: The standby {{ $labels.juju_unit }} may not be able to replace its primary
           description: Run `juju status` for the standby to see why.

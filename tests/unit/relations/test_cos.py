@@ -98,7 +98,7 @@ def test_rules_select_only_this_application():
         assert all(matchers in selector for selector in selectors)
         assert rule["labels"].items() >= {**TOPOLOGY, "juju_charm": "etcd"}.items()
         assert rule["labels"]["severity"] in ("info", "warning", "critical")
-        assert set(rule["annotations"]) >= {"summary", "description", "runbook"}
+        assert set(rule["annotations"]) == {"summary", "description", "runbook"}
 
 
 def test_rules_and_dashboard_use_real_metrics():
