@@ -1,4 +1,4 @@
-"""Keep large temporary files from delaying etcd's writes to the same disk."""
+"""Flush whole file systems, for files that other programs write."""
 
 from __future__ import annotations
 
@@ -16,6 +16,17 @@ if TYPE_CHECKING:
 _INTERVAL = 0.1  # seconds
 
 
+def flush(directory: pathlib.Path | str) -> None:
+    """Flush the file system that holds a directory. Raise `OSError` if that fails."""
+    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        if ctypes.CDLL(None, use_errno=True).syncfs(descriptor):
+            code = ctypes.get_errno()
+            raise OSError(code, os.strerror(code))
+    finally:
+        os.close(descriptor)
+
+
 @contextlib.contextmanager
 def flush_steadily(directory: pathlib.Path) -> Generator[None]:
     """Flush a directory's file system at short intervals during the block.
@@ -27,17 +38,14 @@ def flush_steadily(directory: pathlib.Path) -> Generator[None]:
     This does not slow the writer, so a writer that can outrun the disk must limit its own rate.
     """
     done = threading.Event()
-    syncfs = ctypes.CDLL(None).syncfs
 
-    def flush() -> None:
+    def repeat() -> None:
         while not done.wait(_INTERVAL):
             with contextlib.suppress(OSError):
-                descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
-                syncfs(descriptor)
-                os.close(descriptor)
+                flush(directory)
 
     with concurrent.futures.ThreadPoolExecutor(1) as pool:
-        flushing = pool.submit(flush)
+        flushing = pool.submit(repeat)
         try:
             yield
         finally:

@@ -183,6 +183,9 @@ def create_private(path: str) -> Generator[TextIO]:
             flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW
             with os.fdopen(os.open(target.name, flags, 0o600, dir_fd=parent), "w") as file:
                 yield file
+                file.flush()
+                os.fsync(file)
+            os.fsync(parent)
     except OSError as error:
         raise errors.BackupError(f"Cannot write {path}: {error.strerror}") from error
 

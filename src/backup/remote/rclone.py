@@ -19,6 +19,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import pathlib
 import re
 import secrets
 import time
@@ -31,11 +32,10 @@ from backup.remote import encryption, error_map, objects
 from backup.remote import process as remote_process
 from backup.remote.error_map import RemoteError
 from backup.remote.objects import Objects
-from machine import files
+from machine import files, writeback
 from machine.waiting import Backoff
 
 if TYPE_CHECKING:
-    import pathlib
     from collections.abc import Generator, Sequence
 
     from backup.remote.lsjson import RemoteObject
@@ -375,14 +375,30 @@ class Remote(Objects):
         upload_name = f"{name[:_MAX_NAME_PREFIX]}.{secrets.token_hex(4)}.partial"
         try:
             yield upload_name
-            stored = (
-                self._path(encryption.stored_name(each, key)) for each in (upload_name, name)
-            )
-            self._run(["moveto", "--no-check-dest", *stored], timeout=objects.BULK_TIMEOUT)
+            partial, final = (encryption.stored_name(each, key) for each in (upload_name, name))
+            self._flush(partial)
+            command = ["moveto", "--no-check-dest", self._path(partial), self._path(final)]
+            self._run(command, timeout=objects.BULK_TIMEOUT)
+            self._flush(final)
         except RemoteError:
             with contextlib.suppress(RemoteError):
                 self.delete(upload_name)
             raise
+
+    def _flush(self, stored_name: str) -> None:
+        """Make an object in a local folder survive a power cut. rclone never flushes files."""
+        try:
+            for folder in self.settings.local_folders:
+                path = pathlib.Path(folder, stored_name)
+                if path.is_file():
+                    with files.open_file(path) as descriptor:
+                        os.fsync(descriptor)
+                    files.fsync(path.parent)
+                elif os.path.isdir(folder):  # A wrapper such as `crypt` has changed the name.
+                    writeback.flush(folder)
+        except OSError as error:
+            message = f"cannot flush an upload to {self.location}: {error.strerror}"
+            raise RemoteError(error_map.Kind.OTHER, message) from error
 
     def get_bytes(self, name: str, limit: int = remote_process.MAX_OUTPUT) -> bytes:
         """Return up to `limit` bytes of a small object.

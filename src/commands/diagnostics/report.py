@@ -143,6 +143,9 @@ def _save(tarball: bytes, stem: str, parent_fd: int) -> str:
             file.write(tarball)
             if owner := saved_files.home_owner(parent_fd):
                 os.fchown(descriptor, *files.owner_ids(owner))
+            file.flush()
+            os.fsync(file)
+        os.fsync(parent_fd)
     except OSError:
         os.unlink(name, dir_fd=parent_fd)
         raise

@@ -15,7 +15,7 @@ from machine import writeback
 def test_flushing_repeats_until_the_block_fails(tmp_path, monkeypatch):
     flushed, threads = queue.Queue(), set(threading.enumerate())
     libc = types.SimpleNamespace(syncfs=lambda fd: flushed.put(os.readlink(f"/proc/self/fd/{fd}")))
-    monkeypatch.setattr(writeback.ctypes, "CDLL", lambda _: libc)
+    monkeypatch.setattr(writeback.ctypes, "CDLL", lambda *_, **__: libc)
     work = tmp_path / "created-later"
     with pytest.raises(KeyError), writeback.flush_steadily(work):
         with pytest.raises(queue.Empty):
