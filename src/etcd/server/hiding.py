@@ -4,10 +4,15 @@ The rule refuses new TCP connections to the client port, as a stopped etcd would
 load balancers move on to the next address at once. It leaves established connections alone,
 because a reset would fail the writes that are on their way. A restart ends those gracefully.
 
-The rule applies to the ports in an nftables set, and the kernel removes a port from that set after
-`TTL` seconds. The keeper keeps renewing it, so the member returns even if the keeper dies. This
-needs `CAP_NET_ADMIN` only in the machine's own network namespace, which root has in an
-unprivileged container too.
+The rule applies only until a time `TTL` seconds ahead. The keeper keeps renewing it, so the member
+returns even if the keeper dies. A set with a timeout is no alternative: one made by nft 1.1.2 or
+later crashes older copies of `nft` that list it, such as kube-proxy's. The rule needs
+`CAP_NET_ADMIN` only in the machine's own network namespace, which root has in an unprivileged
+container too.
+
+A client that gets in stays connected, so the rule must have no gap. It is therefore in two tables.
+`TABLE` outlasts a restart of the keeper. `OWNED_TABLE` belongs to a running `nft`, and ends with
+it, but `nft flush ruleset` cannot remove it (Linux 5.12 or later).
 
 Programs on this machine are refused as well, with two exceptions. etcd's JSON gateway connects to
 its own client port, and would back off for up to two minutes. The keeper marks the connection that
@@ -18,7 +23,9 @@ from __future__ import annotations
 
 import contextlib
 import logging
+import os
 import threading
+import time
 import urllib.parse
 from typing import TYPE_CHECKING
 
@@ -35,11 +42,11 @@ log = logging.getLogger(__name__)
 
 PACKAGE = "nftables"
 TABLE = "inet etcd-charm"
+OWNED_TABLE = f"{TABLE}-owned"
 TTL = 30
 """Seconds after its last renewal for which the rule applies."""
 DSCP = 3
 """The mark of local packets that the rule lets through. RFC 2474 leaves it free for local use."""
-_DELETE = f"add table {TABLE}; delete table {TABLE}"  # This succeeds if there is no table, too.
 _WILDCARDS = ("0.0.0.0", "::")  # noqa: S104 - these are only compared
 
 # Only the keeper hides and restarts the member, so other processes need not know of either.
@@ -47,36 +54,35 @@ _active = threading.Event()
 _restarted: set[int] = set()  # the ID of the last process that `restart` started
 
 
-def render_rules(urls: Sequence[str]) -> str:
-    """Return an nftables script that refuses connections to these URLs for `TTL` seconds.
+def render_rules(urls: Sequence[str], table: str = TABLE) -> str:
+    """Return a line for nft that refuses connections to these URLs for `TTL` seconds.
 
-    nftables applies a script atomically, so the script can replace its own earlier table.
+    nft applies a line atomically, so the line can replace its own earlier table.
     """
     listeners = [urllib.parse.urlsplit(url) for url in urls]
-    ports = ", ".join(sorted({f"{each.port} timeout {TTL}s" for each in listeners}))
     rules = "; ".join(
-        f"{_match_address(each.hostname or '')} tcp dport @hidden reject with tcp reset"
+        f"{_match_address(each.hostname or '')} tcp dport {each.port} reject with tcp reset"
         for each in listeners
     )
-    is_new = "tcp flags & (syn | ack) == syn"
-    return f"""{_DELETE}
-table {TABLE} {{
-    set hidden {{ type inet_service; flags timeout; elements = {{ {ports} }}; }}
-    chain refuse {{ {rules}; }}
-    chain input {{ type filter hook input priority 0; iif != lo {is_new} jump refuse; }}
-    chain output {{
-        type filter hook output priority 0
-        oif lo ip dscp {DSCP} return
-        oif lo {is_new} meta skuid != "{service.USER}" jump refuse
-    }}
-}}
-"""
+    now = int(time.time())
+    # The lower limit ends the rule if the clock is set far back.
+    is_new = f"tcp flags & (syn | ack) == syn meta time {now - TTL}-{now + TTL}"
+    incoming = f"iif != lo {is_new} jump refuse"
+    # Do not match `oif lo`. After DNAT, it still names the route to the original address.
+    outgoing = f'ip dscp {DSCP} return; {is_new} meta skuid != "{service.USER}" jump refuse'
+    flags = "flags owner;" if table == OWNED_TABLE else ""
+    return (
+        f"add table {table} {{ {flags} }}; delete table {table}; table {table} {{ {flags} "
+        f"chain refuse {{ {rules}; }}; "
+        f"chain input {{ type filter hook input priority 0; {incoming}; }}; "
+        f"chain output {{ type filter hook output priority 0; {outgoing}; }}; }}\n"
+    )
 
 
 def _match_address(host: str) -> str:
-    """Return a match that spares another program with the same port on another address."""
+    """Return a match that spares the same port on other addresses and on other machines."""
     if host in _WILDCARDS:
-        return ""
+        return "fib daddr type local"
     return f"{'ip6' if ':' in host else 'ip'} daddr {host}"
 
 
@@ -110,11 +116,30 @@ def hidden() -> Generator[None]:
     refuse_connections()
     _active.set()
     try:
-        with background.repeating("hide-member", refuse_connections, TTL / 6):
+        with _owned_table(), background.repeating("hide-member", refuse_connections, TTL / 6):
             yield
     finally:
         _active.clear()
         _delete_table()
+
+
+@contextlib.contextmanager
+def _owned_table() -> Generator[None]:
+    """Keep the rule in `OWNED_TABLE` too, while the block runs."""
+    with processes.start(
+        ["nft", "--interactive"],  # It exits when its input is closed.
+        stdin=processes.PIPE,
+        stderr=None,
+        environment={"HOME": "/nonexistent"},  # It would save its history there.
+    ) as owner:
+
+        def renew() -> None:
+            if owner.stdin:
+                os.write(owner.stdin.fileno(), render_rules(_client_urls(), OWNED_TABLE).encode())
+
+        renew()
+        with background.repeating("hide-member-owned", renew, TTL / 6):
+            yield
 
 
 def is_active() -> bool:
@@ -123,14 +148,12 @@ def is_active() -> bool:
 
 
 def find_abandoned_rule() -> bool:
-    """Return whether another process's rule still applies. Delete a rule that has expired."""
+    """Return whether another process has left its rule behind. The rule may have expired."""
     try:
-        listing = _run_nft(f"list set {TABLE} hidden")
+        _run_nft(f"list table {TABLE}")
     except errors.ToolError:
         return False
-    if "elements" not in listing:
-        _delete_table()
-    return "elements" in listing
+    return True
 
 
 def restart(timeout: float) -> None:
@@ -163,7 +186,7 @@ def _client_urls() -> tuple[str, ...]:
 
 def _delete_table() -> None:
     try:
-        _run_nft(_DELETE)
+        _run_nft(f"add table {TABLE}; delete table {TABLE}")  # There may be no table.
     except errors.ToolError as error:
         log.warning("Clients can connect again only after %d s: %s", TTL, error)
 

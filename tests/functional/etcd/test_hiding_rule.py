@@ -9,10 +9,12 @@ from __future__ import annotations
 import contextlib
 import os
 import pathlib
+import signal
 import socket
 import subprocess
 import sys
 import time
+from unittest import mock
 
 import pytest
 
@@ -26,6 +28,7 @@ from machine.waiting import wait_until
 
 PORT = 2379
 LOOPBACK, OWN, OWN_V6, SHARED = "127.0.0.1", "198.18.0.1", "fd00::1", "198.18.0.2"
+OTHER, VIRTUAL = "198.18.0.9", "198.18.0.100"
 LISTENED = (LOOPBACK, OWN, OWN_V6)
 
 
@@ -47,7 +50,7 @@ class Container:
             f"ip address add {SHARED}/24 dev near",
             f"ip address add {OWN_V6}/64 dev near nodad",
             f"{self.enter} ip link set far up",
-            f"{self.enter} ip address add 198.18.0.9/24 dev far",
+            f"{self.enter} ip address add {OTHER}/24 dev far",
             f"{self.enter} ip address add fd00::9/64 dev far nodad",
         ):
             subprocess.run(command.split(), check=True)
@@ -77,8 +80,16 @@ def refuses(host: str = OWN) -> bool:
     return False
 
 
+def nft(command: str) -> str:
+    return subprocess.check_output(["nft", command], text=True)
+
+
 def list_tables() -> str:
-    return subprocess.check_output(["nft", "list", "tables"], text=True)
+    return nft("list tables")
+
+
+def await_both_tables() -> None:
+    assert wait_until(lambda: hiding.OWNED_TABLE in list_tables(), 20)
 
 
 def only_new_connections_to_etcd_are_refused(container: Container) -> None:
@@ -96,8 +107,70 @@ def only_new_connections_to_etcd_are_refused(container: Container) -> None:
 
 def wildcard_listener_is_hidden_on_all_addresses(container: Container) -> None:
     container.configure("0.0.0.0")
+    listen = f"import socket; s = socket.create_server(('', {PORT})); print(flush=True); input()"
+    command = [*container.enter.split(), sys.executable, "-c", listen]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as other_member:
+        other_member.stdout.readline()
+        with hiding.hidden():
+            assert all(map(container.refuses_other_machine, (OWN, OWN_V6, SHARED)))
+            assert all(map(refuses, (*LISTENED, SHARED)))
+            assert not refuses(OTHER)
+        other_member.communicate(b"\n")
+
+
+def local_connection_through_dnat_is_refused(container: Container) -> None:
+    """As from kube-proxy, for a Service whose endpoint is on the same machine."""
+    nft(
+        "table ip proxy { chain output { type nat hook output priority -100; "
+        f"ip daddr {VIRTUAL} dnat to {OWN}; }}; }}"
+    )
+    for host in (OWN, "0.0.0.0"):
+        container.configure(host)
+        assert not refuses(VIRTUAL)
+        with hiding.hidden():
+            assert refuses(VIRTUAL)
+
+
+def rule_has_no_set(_container: Container) -> None:
     with hiding.hidden():
-        assert all(map(container.refuses_other_machine, (OWN, OWN_V6, SHARED)))
+        await_both_tables()
+        netlink = subprocess.check_output(["nft", "--debug=netlink", "list ruleset"], text=True)
+        assert "reject" in netlink and "lookup" not in netlink
+        assert "set " not in nft("list sets")
+
+
+def flush_of_the_ruleset_lets_no_client_in(container: Container) -> None:
+    hiding.TTL = 6
+
+    def gets_in_after_flush() -> bool:
+        nft("flush ruleset")
+        return not refuses() or not container.refuses_other_machine(OWN)
+
+    with hiding.hidden():
+        await_both_tables()
+        assert not wait_until(gets_in_after_flush, 1.5 * hiding.TTL, 0.05)
+    assert not refuses() and not list_tables()
+
+
+def rule_expires_after_the_keeper_dies_or_hangs(_container: Container) -> None:
+    hiding.TTL = 4
+    for fault in (signal.SIGKILL, signal.SIGSTOP):
+        if not (keeper := os.fork()):
+            with hiding.hidden():
+                await_both_tables()
+                signal.raise_signal(fault)
+        os.waitpid(keeper, os.WUNTRACED)
+        assert refuses()
+        assert wait_until(lambda: not refuses(), 2 * hiding.TTL)
+    os.kill(keeper, signal.SIGKILL)
+    assert wait_until(lambda: hiding.OWNED_TABLE not in list_tables(), 20)
+    assert hiding.find_abandoned_rule()
+
+
+def rule_ends_if_the_clock_was_set_back(_container: Container) -> None:
+    with mock.patch("time.time", return_value=time.time() + 3600):
+        hiding.refuse_connections()
+    assert not refuses()
 
 
 def keeper_and_gateway_get_through(container: Container) -> None:
@@ -128,15 +201,14 @@ def rule_lasts_only_while_it_is_renewed(_container: Container) -> None:
     hiding.refuse_connections()
     assert refuses() and hiding.find_abandoned_rule()
     assert wait_until(lambda: not refuses(), 2 * hiding.TTL)
-    assert time.monotonic() - began > hiding.TTL - 0.1
-    assert not hiding.find_abandoned_rule() and not list_tables()
+    assert time.monotonic() - began > hiding.TTL - 1
 
 
 def missing_privilege_is_an_obstacle(container: Container) -> None:
-    nft = container.folder / "nft"
+    wrapper = container.folder / "nft"
     drop = "setpriv --bounding-set=-net_admin --inh-caps=-net_admin"
-    nft.write_text(f'#!/bin/sh\nexec {drop} {processes.which("nft")} "$@"\n')
-    nft.chmod(0o755)
+    wrapper.write_text(f'#!/bin/sh\nexec {drop} {processes.which("nft")} "$@"\n')
+    wrapper.chmod(0o755)
     processes.PATH = f"{container.folder}:{processes.PATH}"
     assert "not permitted" in hiding.find_obstacle()
     processes.PATH = "/nonexistent"
@@ -151,6 +223,11 @@ def missing_privilege_is_an_obstacle(container: Container) -> None:
     [
         only_new_connections_to_etcd_are_refused,
         wildcard_listener_is_hidden_on_all_addresses,
+        local_connection_through_dnat_is_refused,
+        rule_has_no_set,
+        flush_of_the_ruleset_lets_no_client_in,
+        rule_expires_after_the_keeper_dies_or_hangs,
+        rule_ends_if_the_clock_was_set_back,
         keeper_and_gateway_get_through,
         rule_lasts_only_while_it_is_renewed,
         missing_privilege_is_an_obstacle,

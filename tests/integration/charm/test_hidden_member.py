@@ -112,6 +112,16 @@ def test_restarted_keeper_hides_the_member_until_its_copy_ends(cluster: Cluster,
     assert not cluster.shell(unit, "nft list tables").strip()
 
 
+def test_member_stays_hidden_if_the_ruleset_is_flushed(cluster: Cluster, followers):
+    unit, other = followers
+    connect = f"bash -c 'exec 3<>/dev/tcp/{cluster.address(unit)}/2379'"
+    with long_copy.running(cluster, unit):
+        assert "refused" in cluster.shell(unit, f"nft flush ruleset && {connect}", ok=False)
+        assert "set " not in cluster.shell(unit, "nft list sets")
+    await_return(cluster, unit, other)
+    assert not cluster.shell(unit, "nft list tables").strip()
+
+
 def test_member_returns_without_its_keeper(cluster: Cluster, followers):
     unit, other = followers
     override = "/run/systemd/system/etcd-keeper.service.d"
