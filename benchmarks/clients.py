@@ -34,6 +34,10 @@ _WORK: tuple[tuple[str, Callable[[SharedCluster], object], bool], ...] = (
     ("Adding a unit", member_changes.add_unit, True),
     ("Removing the raft leader's unit", member_changes.remove_raft_leader, True),
 )
+_SMALL_ONLY = (
+    ("Adding two units", member_changes.add_two_units, True),
+    ("Removing four of five units, with the raft leader", member_changes.remove_all_but_one, True),
+)
 
 
 def measure(workload: workloads.Workload) -> Iterator[Figure]:
@@ -45,7 +49,9 @@ def measure(workload: workloads.Workload) -> Iterator[Figure]:
         yield client_table.read_rate_figure(workload.name, load, workload.load)
         workloads.enable_backups(shared, "24h")
         with go_client.running(load, shared.cluster.endpoints(), shared.tls) as client:
-            for name, work, moves_leader in _WORK:
+            for name, work, moves_leader in _WORK + (
+                _SMALL_ONLY if workload is workloads.SMALL else ()
+            ):
                 log(name)
                 report = client.observe(functools.partial(work, shared))
                 yield from client_table.row_figures(workload.name, name, report, moves_leader)

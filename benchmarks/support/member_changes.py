@@ -62,3 +62,18 @@ def remove_raft_leader(shared: SharedCluster) -> None:
     """Remove the raft leader's unit from a cluster of four."""
     shared.cluster.juju.remove_unit(shared.cluster.raft_leader())
     deployment.await_healthy_status(shared.cluster, UNITS)
+
+
+def add_two_units(shared: SharedCluster) -> None:
+    """Add a fourth and a fifth unit at once."""
+    shared.cluster.juju.add_unit(shared.cluster.app, num_units=2)
+    deployment.await_healthy_status(shared.cluster, UNITS + 2)
+
+
+def remove_all_but_one(shared: SharedCluster) -> None:
+    """Remove all units at once, except the oldest raft follower, which the client knows."""
+    cluster = shared.cluster
+    followers = set(cluster.units()) - {cluster.raft_leader()}
+    stays = min(followers, key=lambda unit: int(unit.partition("/")[2]))
+    cluster.juju.remove_unit(*(unit for unit in cluster.units() if unit != stays))
+    deployment.await_healthy_status(cluster, 1)

@@ -10,7 +10,7 @@ from cluster.analysis import queries, quorum_loss, wording
 from cluster.model import steps
 from cluster.model.mode import Operation
 from cluster.model.steps import Steps
-from cluster.model.view import Service, View
+from cluster.model.view import Member, Service, View
 from cluster.rules import join, local_member, restore
 
 _WAIT = steps.ScheduleReconcile(1.0)
@@ -45,10 +45,16 @@ def leave(view: View) -> Steps | None:
         return stop
     if queries.another_may_be_restarting(view):
         return (_WAIT,)
-    if not queries.may_remove(view, member):
+    if not queries.may_remove(view, member) or _lacks_successor(view, member):
         # This unit may still be the Juju leader, so it must remove members that block new joins.
         return remove_orphaned_member(view) or join.remove_stuck_learner(view) or (_WAIT,)
     return (*local_member.transfer_leadership(view, member), steps.RemoveMember(member.id))
+
+
+def _lacks_successor(view: View, member: Member) -> bool:
+    """Return whether the member is the raft leader, and only leaving members could take over."""
+    others = local_member.list_successors(view, member)
+    return view.etcd.leader == member.id and all(local_member.is_leaving(view, m) for m in others)
 
 
 def describe_wait(view: View) -> str:
@@ -71,8 +77,12 @@ def describe_wait(view: View) -> str:
             "there is no quorum and this unit's data may be needed. "
             f"Start the machines of {stopped or 'the other units'}"
         )
-    if member is None or queries.may_remove(view, member):
+    if member is None:
         return ""
+    if queries.may_remove(view, member):
+        stay = wording.join_names([unit.name for unit in queries.alive_units(view)])
+        waits = _lacks_successor(view, member)
+        return f"this raft leader needs a healthy voter among {stay} to take over" if waits else ""
     if view.mode.has(Operation.DEFRAG):
         return "a defragmentation is in progress"
     others = [m for m in queries.voters(view) if m.id != member.id]

@@ -170,14 +170,25 @@ def replace_bad_data(view: View) -> Steps | None:
 def transfer_leadership(view: View, member: Member) -> Steps:
     """Return a step that moves raft leadership away from the member, if it is the leader.
 
+    Every change of leader can fail writes, so a member that stays in the cluster comes first.
     Return no step if no other voter is healthy.
     """
-    others = [
-        m for m in queries.voters(view) if m.id != member.id and queries.counts_for_quorum(m)
-    ]
+    others = list_successors(view, member)
     if view.etcd.leader != member.id or not others:
         return ()
-    return (steps.MoveLeader(max(others, key=lambda m: (m.raft_index, -m.id)).id),)
+    best = max(others, key=lambda m: (not is_leaving(view, m), m.raft_index, -m.id))
+    return (steps.MoveLeader(best.id),)
+
+
+def list_successors(view: View, member: Member) -> list[Member]:
+    """Return the other voters that could be the raft leader."""
+    return [m for m in queries.voters(view) if m.id != member.id and queries.counts_for_quorum(m)]
+
+
+def is_leaving(view: View, member: Member) -> bool:
+    """Return whether Juju is removing the member's unit, or has removed it."""
+    unit = queries.unit_of(view, member)
+    return not unit.alive if unit else queries.is_named_after_unit(view, member)
 
 
 def _must_prepare_again(view: View, generation: Generation) -> bool:
