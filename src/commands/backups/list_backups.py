@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from backup.admin import backup_table, output
 from backup.catalog.listing import Listing
+from backup.pitr.archive import Place
 from backup.pitr.recovery_points import RecoveryPoints
 from backup.remote.encryption import Encryption
 from commands.framework import registry
@@ -53,12 +54,23 @@ def _describe_remote(backups: Operations, listing: Listing) -> Iterator[str]:
             yield f"{text}: {len(ids)}, up to {ids[-1]}"
 
 
+def _select_copies(found: RecoveryPoints) -> RecoveryPoints:
+    """Return what the secondary remote could restore without the primary."""
+    listing = found.listing
+    lacking = {each.id for each in listing.manifests} - (listing.copied or set())
+    segments = tuple(each for each in found.segments if each.place is not Place.PRIMARY)
+    return found if listing.primary_error else RecoveryPoints(listing.without(lacking), segments)
+
+
 def _list_result(host: Host, found: RecoveryPoints, table: str, remote: str = "") -> CommandResult:
     notes = found.listing.problems
     results = {"problems": "; ".join(notes)} if notes else {}
     if found.segments:
         results |= {"recoverable": found.summary, "gaps": "; ".join(found.gaps)}
         notes = (found.summary, *found.gaps, *notes)
+        if found.listing.copied is not None:
+            results["recoverable-copy"] = summary = _select_copies(found).summary
+            notes = (*notes, f"second remote alone: {summary}")
     if remote:
         results["remote"] = remote
         notes = (f"remote: {remote}", *notes)

@@ -47,6 +47,31 @@ def test_backup_list_has_windows_gaps_and_problems(monkeypatch, tmp_path):
     assert answer.results["recoverable"].endswith("(revision 50), 1 gap")
     assert answer.results["gaps"] and answer.results["problems"] == "a problem"
     assert answer.results["remote"] == "/store, not encrypted"
+    assert "recoverable-copy" not in answer.results
+
+
+@pytest.mark.parametrize(
+    ("copied", "places", "ending"),
+    [
+        (False, ("both", "both"), "there are no recovery points"),
+        (True, ("primary", "primary"), "(revision 10), no gap"),
+        (True, ("copy", "primary"), "(revision 20), no gap"),
+        (True, ("both", "both"), "(revision 30), no gap"),
+    ],
+)
+def test_backup_list_has_the_second_remotes_range(monkeypatch, tmp_path, copied, places, ending):
+    base = backup(10, 1000.0)
+    listing = Listing((base,), copied=frozenset([base.id] if copied else []))
+    segments = tuple(
+        archive.Segment(7, first, first + 9, began, began + 50, "ab", place=archive.Place(place))
+        for first, began, place in zip((11, 21), (1000.0, 1050.0), places, strict=True)
+    )
+    found = RecoveryPoints(listing, segments)
+    monkeypatch.setattr(Operations, "recovery_points", lambda *_: found)
+    host = fake_host.create(backups=Operations(memory_store.Store(), "here", None, tmp_path, None))
+    results = list_backups.list_backups(host, "").results
+    assert results["recoverable"].endswith("(revision 30), no gap")
+    assert results["recoverable-copy"].endswith(ending)
 
 
 @pytest.mark.parametrize(("count", "truncated"), [(2, True), (3, False), (4, False)])
