@@ -47,6 +47,7 @@ nav:
       - The cluster:
           - how-to/deploy.md
           - how-to/scale.md
+          - how-to/bigger-machines.md
           - how-to/storage.md
           - how-to/networks.md
           - how-to/monitor.md
@@ -61,6 +62,8 @@ nav:
       - Backups and recovery:
           - how-to/backups.md
           - how-to/cloud-backups.md
+          - how-to/move-backups.md
+          - how-to/staging-copy.md
           - how-to/local-snapshots.md
           - how-to/choose-recovery.md
           - how-to/undelete.md
