@@ -61,6 +61,8 @@ nav:
           - how-to/change-ca.md
       - Backups and recovery:
           - how-to/backups.md
+          - how-to/encrypt-backups.md
+          - how-to/protect-backups.md
           - how-to/cloud-backups.md
           - how-to/move-backups.md
           - how-to/staging-copy.md
