@@ -4,23 +4,21 @@ from __future__ import annotations
 
 import base64
 import contextlib
-import fcntl
 import http.client
 import json
 import os
 import pathlib
-import shutil
 import ssl
 import subprocess
 import time
 from typing import TYPE_CHECKING, Any
 
-import pytest
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from etcd.server import temporary
 from functional import signing
+from support import conda_forge
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -28,31 +26,13 @@ if TYPE_CHECKING:
     from tls.pem_files import TLSFiles
 
 VERSION = "1.34.3"
-_INSTALLED = pathlib.Path(__file__).parents[2] / "build" / f"kubernetes-{VERSION}"
 _TIMEOUT = 300.0  # seconds for any Kubernetes operation on a busy machine
 _LOG_LINES = 25  # lines of each program's log to show after a timeout
 
 
 def install() -> pathlib.Path:
     """Return the directory with the programs. Install them from conda-forge, or skip the test."""
-    _INSTALLED.parent.mkdir(exist_ok=True)
-    complete = _INSTALLED / "installed"
-    with (_INSTALLED.parent / "kubernetes.lock").open("w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        if not complete.exists():
-            if not (micromamba := shutil.which("micromamba")):
-                pytest.skip("micromamba is needed to install conda-forge's kubernetes-server")
-            command = [micromamba, "create", "--yes", "--quiet", f"--prefix={_INSTALLED}"]
-            command += ["--override-channels", "-c", "conda-forge", f"kubernetes-server={VERSION}"]
-            done = subprocess.run(
-                command, capture_output=True, text=True, timeout=900, check=False
-            )
-            if done.returncode:
-                pytest.skip(
-                    f"cannot install conda-forge's kubernetes-server: {done.stderr[-500:]}"
-                )
-            complete.touch()
-    return _INSTALLED / "bin"
+    return conda_forge.install(f"kubernetes-{VERSION}", f"kubernetes-server={VERSION}")
 
 
 class ControlPlane:

@@ -32,7 +32,7 @@ class Shell:
     """A reader's shell: variables and the working directory carry over between blocks."""
 
     def __init__(self, juju: jubilant.Juju, home: pathlib.Path, charm: pathlib.Path):
-        self.home = home
+        self.home, self.charm = home, charm
         self.output = ""  # of all blocks so far
         (home / CHARM_NAME).symlink_to(charm)
         binary = shutil.which(juju.cli_binary)

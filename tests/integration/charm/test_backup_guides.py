@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import json
 
-import bucket
 import pytest
 from cluster_under_test import Cluster
 from reader import Shell, find_preview, follow, provide_bucket
@@ -15,8 +14,6 @@ from reader import Shell, find_preview, follow, provide_bucket
 pytestmark = [pytest.mark.slow, pytest.mark.minijuju, pytest.mark.timeout(1800)]
 
 GUIDE = "how-to/backups.md"
-STORE = "0"  # the machine that serves the bucket
-BUCKET = f"{bucket.ROOT}/my-bucket"
 
 
 @pytest.fixture(scope="module")
@@ -36,7 +33,8 @@ def cluster(juju, etcd_charm, shell) -> Cluster:
 def test_backup_guide_ends_with_a_harmless_drill(cluster: Cluster, shell: Shell):
     cluster.put("/app/config", "first")
     follow(GUIDE, shell, cluster)
-    owner = cluster.shell(STORE, f"cat {BUCKET}/etcd/production/snapshots/owner.json")
+    follow("how-to/encrypt-backups.md", shell, cluster, "Decrypt a backup without the charm")
+    owner = shell.run("rclone cat --include owner.json :crypt:")
     assert json.loads(owner)["application"] == "etcd"
     assert cluster.wait_healthy(3).get("/app/config") == "first"
 
