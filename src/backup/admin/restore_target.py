@@ -18,6 +18,7 @@ from backup.pitr import history as pitr_history
 from backup.pitr.history import ArchivedChange, HistoryReader, RecoveryPoint
 from backup.pitr.recovery_points import RebuildPlan, RecoveryPointError, RecoveryPoints
 from backup.remote.error_map import RemoteError
+from values import plurals
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Generator
@@ -59,7 +60,7 @@ class RestoreTarget(msgspec.Struct, frozen=True):
 
     @property
     def description(self) -> str:
-        """A description of the target for the operator."""
+        """A description of the target for the operator, with one fact on each line."""
         plan = self.plan
         listing = self.found.listing
         what = f"revision {plan.revision}"
@@ -73,15 +74,16 @@ class RestoreTarget(msgspec.Struct, frozen=True):
         elif self.at is not None:
             at = manifest.format_time(self.at)
             what += f", which was the newest revision at {at} (within {self.uncertainty:.1f} s)"
+        left_out = "any later writes" if later is None else plurals.count(later, "later revision")
         parts = (
             what,
-            f"{'any later writes' if later is None else f'{later} later revisions'} are left out",
+            f"left out: {left_out}",
             f"built from backup {plan.description}",
             *self.auth.remarks(plan.base),
             self.fallback,
             listing.move.description if listing.move else "",
         )
-        return "; ".join(filter(None, parts))
+        return "\n".join(filter(None, parts))
 
     def authentic(self, keys: Keys) -> bool:
         """Return whether this application signed the backup and all segments that are used."""

@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 _STATE_NOTES = {
-    "authentication": "authentication will be on, with the users and roles of the restored data",
+    "authentication": "authentication will be on, with the restored users, passwords and roles",
     "alarms": "the restored data has an active alarm, which the charm disarms after the restore",
 }
 # etcd does not respond to a request with a login token from before the restore.

@@ -9,6 +9,7 @@ from cluster.ca import rotation
 from cluster.model import rotation_record
 from commands.framework import registry
 from commands.framework.action_base import ActionError, ActionHost
+from hook.access import unrecorded
 from hook.backups.manager import EXPORT_KEY
 from hook.certificates import operator_clients, trust_state
 from hook.context.unit import Node
@@ -29,6 +30,9 @@ def _rotate_ca(host: ActionHost, domain: str, confirm: bool) -> dict[str, Any]:
     if problem := blocking_reason(node.peers, domain):
         raise ActionError(f"{problem}. Nothing was changed")
     planned = describe_rotation(node, domain)
+    related = host.charm.db.related or host.charm.etcd_clients.related
+    if not (related or operator_clients.valid_certificates(node) or unrecorded.may_exist(node)):
+        planned.pop("client-restarts", None)
     if domain == rotation_record.CLIENT and (remote := host.charm.db.cross_model_relation_ids):
         planned["warning"] = cross_model_warning(remote)
     if domain == rotation_record.CLIENT and node.peers.state().get(EXPORT_KEY):
@@ -84,9 +88,9 @@ def describe_rotation(node: Node, domain: str) -> dict[str, Any]:
     ]
     overlap = node.settings.authority_overlap
     restart = (
-        "Vault, kube-apiserver and other clients that read their CA only at start lose access "
-        "unless you restart them, even if they are related. Restart them when juju status asks "
-        f"for it. The option authority-overlap gives you {_duration(overlap)} for that"
+        "A client that reads its CA only at start loses access unless you restart it, even if it "
+        "is related. Restart it when juju status asks for that. The option authority-overlap "
+        f"gives you {_duration(overlap)} for that"
     )
     return {**effects, "clients": _describe_clients(issued, overlap), "client-restarts": restart}
 

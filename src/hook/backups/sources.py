@@ -22,7 +22,7 @@ from etcd.server import service
 from hook.backups import damage_reports, snapshot_lists
 from hook.backups.manager import AUTH_KEY, Backups
 from hook.lifecycle import installed_releases
-from values import juju_run
+from values import juju_run, plurals
 
 if TYPE_CHECKING:
     from backup.admin.restore_target import RestoreTarget
@@ -162,8 +162,9 @@ class RestoreSources:
                     f"{error}. To see what is left, run {preview}"
                 )
         proven = ", none verified by this application" if settings.recover_total_loss else ""
+        backups = plurals.count(len(listing.manifests), "backup")
         return None, (
-            f"the folder {self._folder} has {len(listing.manifests)} backups{proven}. To preview "
+            f"the folder {self._folder} has {backups}{proven}. To preview "
             f"a restore of the newest data, run {preview}{other}"
         )
 
