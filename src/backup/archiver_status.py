@@ -90,7 +90,7 @@ class ArchiverStatus(msgspec.Struct, frozen=True):
         if not self.is_active(now):
             return ""
         behind = self.head - self.stored
-        text = "the archive has every change"
+        text = "the archive is not advancing" if self.error else "the archive has every change"
         since = backups.window_since
         verified = backups.archive_verified_at
         if self.gap_end > backups.newest_revision or not backups.newest:

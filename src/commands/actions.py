@@ -99,6 +99,8 @@ def _complete_preview(results: Mapping[str, Any]) -> str:
     Juju prints results in alphabetical order, which would put `warning` after `run`.
     """
     message = results["message"]
-    warnings = action_base.label_warnings(results.get("warning", ""))
-    command = [] if max(results) == "run" else ["To continue, run:", results["run"]]
-    return "\n".join([*(each for each in warnings if each not in message), message, *command])
+    new = (each for each in results.get("warning", "").splitlines() if each not in message)
+    warnings = action_base.label_warnings("\n".join(new))
+    in_place = max(results) == "run" or results["run"] in message
+    command = [] if in_place else ["To continue, run:", results["run"]]
+    return "\n".join([*warnings, message, *command])

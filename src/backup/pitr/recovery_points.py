@@ -449,7 +449,7 @@ def split_at_gaps(segments: Iterable[archive.Segment]) -> list[list[archive.Segm
 def _describe_gap(before: RecoveryWindow, after: RecoveryWindow) -> str:
     period = _describe_period(before.ended, math.ceil(after.began))
     if before.cluster_id != after.cluster_id:
-        return f"gap: {period}: cluster {before.cluster_id:x} was replaced"
+        return f"gap: {period}: cluster {before.cluster_id:x} was replaced, as by a restore"
     first = min(before.last, after.last) + 1  # A wrong clock can put the later revisions first.
     return f"gap: revisions {first} to {max(before.first, after.first) - 1}, {period}"
 

@@ -93,7 +93,7 @@ def _check_cluster(host: Host, mode_keys: Mapping[str, str], now: float) -> Comm
             client, host.config.quota, days, config.free_bytes if config else None
         )
         overdue = describe_overdue_checks(client, found, host.config.member, now)
-    at_risk, backups = _check_backups(config, found.cluster_id or _read_cluster_id(host))
+    at_risk, backups = _check_backups(host, config, found)
     events = repair_log.read()
     extra = {**mode_keys, **backups}
     extra["repairs"] = repairs.to_text(each for each in events if each.kind != repair.REQUESTED)
@@ -163,14 +163,17 @@ def _to_result(
 
 
 def _check_backups(
-    config: keeper_files.Config | None, cluster_id: int
+    host: Host, config: keeper_files.Config | None, cluster: Health
 ) -> tuple[str, dict[str, str]]:
     """Return which writes can be lost, and the results that describe the backups."""
     current = CurrentStatus(keeper_status.FILE.read())
     if config:
+        cluster_id = cluster.cluster_id or _read_cluster_id(host)
         unknown = not archiver_status.FILE.read().stored_until(time.time())
         current = current_status.read(config, current.status, cluster_id, with_archive=unknown)
     status = current.status
+    if cluster.comparison and cluster.comparison.revisions:  # The keeper's is seconds old.
+        status = structs.replace(status, revision=max(cluster.comparison.revisions.values()))
     archiver = archiver_status.FILE.read()
     now = time.time()
     text = keeper_files.unresponsive_message(now) or status.summary(now)
@@ -226,7 +229,8 @@ def _suggest_command(found: Health, reason: str, unit: str) -> str:
     """Return the next step for an unhealthy cluster. None of these commands changes anything."""
     application = unit.partition("/")[0]
     status = f"`juju status {application}`"
-    if reason == "quorum-lost":  # A restore or a restart has another reason.
+    # A restore or a restart has another reason.
+    if reason == "quorum-lost" or (reason == "degraded" and not found.quorum):
         return (
             f"start the machines that are down, or fix the network. {status} shows them. If most "
             f"are lost for good, preview a recovery with {juju_run.quoted(application, 'recover')}"

@@ -77,10 +77,10 @@ def describe_other_members(unit: str, reached: Sequence[str], unreachable: Seque
     sentences: list[str] = []
     if unreachable:
         sentences.append(
-            f"{unit} cannot reach {', '.join(unreachable)}. Make sure that these machines are "
-            "off, or run `sudo systemctl disable --now etcd-keeper etcd` on each of them. If a "
-            "majority of the old members is still running, they keep accepting writes until they "
-            "can reach the recovered cluster. Those writes will be lost"
+            f"{unit} cannot reach {', '.join(unreachable)}\n"
+            "Make sure that these machines are off, or run "
+            "`sudo systemctl disable --now etcd-keeper etcd` on each\n"
+            "Otherwise a majority of the old members may keep accepting writes, which will be lost"
         )
     if reached:
         sentences.append(
@@ -172,16 +172,17 @@ def describe_loss(unit: str, disks: Mapping[str, DiskFacts], unreported: Sequenc
         else "No other unit has reported a later revision"
     )
     loss = (
-        f"The recovery uses the data of {unit}, which ends at revision {revision}. {comparison}. "
+        f"The recovery uses the data of {unit}, which ends at revision {revision}. {comparison}\n"
         "Any later writes that reached only the missing members will be lost"
     )
     if not unreported:
         return loss
     # The command names no unit, because a survivor is also unreported until its next hook.
     return (
-        f"{', '.join(unreported)} did not report, and may still serve clients. Bring those "
-        "machines back if you can. If they are running, wait a few minutes and preview again\nFor "
-        "each machine that is permanently lost, run `juju remove-unit --force UNIT` first. The "
-        "recovered cluster starts only after those units have stopped etcd or have been removed\n"
+        f"{', '.join(unreported)} did not report, and may still serve clients\n"
+        "Bring those machines back if you can. If they are running, wait a few minutes and "
+        "preview again\n"
+        "For each machine that is permanently lost, run `juju remove-unit --force UNIT` first\n"
+        "The recovered cluster starts only after those units have stopped etcd or are removed\n"
         f"{loss}"
     )

@@ -116,9 +116,13 @@ def _stored_source(charm: CharmInterface, node: Node, params: Mapping[str, Any])
         raise source_checks.refuse_empty(node, params, target.plan.description)
     space_checks.check_quota(node, detail.size)
     taken = f"that backup was taken at {backup_time(detail.id)}" if backup_id else ""
+    current = node.peers.generation()
+    # The count of later revisions covers only the cluster that the backup was taken from.
+    superseded = current and current.is_restored and target.plan.base.token != current.token
     notes = [
         target.description,
         taken,
+        "also left out: every write since the last restore or recovery" if superseded else "",
         sources.ownership_note(detail),
         _NO_KEYS if is_empty else "",
     ]

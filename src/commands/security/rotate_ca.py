@@ -15,7 +15,7 @@ from hook.certificates import operator_clients, trust_state
 from hook.context.unit import Node
 from hook.reconcile import fast_path
 from tls import certificate
-from values import durations, juju_run
+from values import durations, juju_run, plurals
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -33,6 +33,8 @@ def _rotate_ca(host: ActionHost, domain: str, confirm: bool) -> dict[str, Any]:
     related = host.charm.db.related or host.charm.etcd_clients.related
     if not (related or operator_clients.valid_certificates(node) or unrecorded.may_exist(node)):
         planned.pop("client-restarts", None)
+    if domain == rotation_record.CLIENT and host.charm.db.related:
+        planned["clients"] += "\nThe db relation gets new certificates automatically"
     if domain == rotation_record.CLIENT and (remote := host.charm.db.cross_model_relation_ids):
         planned["warning"] = cross_model_warning(remote)
     if domain == rotation_record.CLIENT and node.peers.state().get(EXPORT_KEY):
@@ -82,8 +84,8 @@ def describe_rotation(node: Node, domain: str) -> dict[str, Any]:
         }
     now = time.time()
     issued = [
-        f"{each.name}, {int((now - each.issued_at) // certificate.DAY)} days old, "
-        f"serial {each.serial}"
+        f"{each.name}, {plurals.count(int((now - each.issued_at) // certificate.DAY), 'day')} "
+        f"old, serial {each.serial}"
         for each in operator_clients.valid_certificates(node)
     ]
     overlap = node.settings.authority_overlap
@@ -113,17 +115,13 @@ def cross_model_warning(relation_ids: Sequence[int]) -> str:
 
 def _describe_clients(issued: list[str], overlap: float) -> str:
     """Return which clients need a new certificate, and by when. `overlap` is in seconds."""
-    automatic = "Applications on the db relation get new certificates automatically"
     if not issued:
-        return (
-            f"none: you need not reissue anything, because no "
-            f"certificate from generate-client-certificates is valid. {automatic}"
-        )
+        return "none: no certificate from generate-client-certificates is valid"
     return "\n".join(
         (
             "Once every member trusts the new CA, run generate-client-certificates again for each "
             f"certificate below.\nThe option authority-overlap gives you {_duration(overlap)} "
-            f"for that, and juju status shows the deadline.\n{automatic}.",
+            f"for that, and juju status shows the deadline.",
             *issued,
         )
     )

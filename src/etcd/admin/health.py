@@ -244,12 +244,10 @@ class Health(msgspec.Struct, frozen=True):
         """Return the report as text, with the verdict in the first line."""
         voters = [m for m in self.members if not m.learner]
         lines = [f"cluster is unhealthy: {self.cause}" if self.cause else "cluster is healthy"]
-        lines += [
-            f"{e.endpoint} is healthy: responded in {e.latency * 1000:.1f} ms"
-            if e.healthy
-            else f"{e.endpoint} is unhealthy: {e.reason}"
-            for e in self.endpoints
-        ]
+        for each, label in zip(self.endpoints, self._labels(), strict=True):
+            latency = f"healthy: responded in {each.latency * 1000:.1f} ms"
+            state = latency if each.healthy else f"unhealthy: {each.reason}"
+            lines.append(f"{each.endpoint} is {state} ({label})")
         learners = len(self.members) - len(voters)
         lines.append(
             plurals.count(len(voters), "voter")

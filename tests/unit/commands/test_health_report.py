@@ -17,6 +17,7 @@ from cluster.model.view import Alarm, Member
 from commands.members import health as health_command
 from etcd.admin import health as admin_health
 from etcd.admin.health import EndpointHealth, Health
+from etcd.client.comparison import Comparison
 from etcd.client.responses import EndpointStatus
 from etcd.faults import crashes
 from etcd.release import staging
@@ -132,7 +133,9 @@ def test_one_figure_counts_the_archive(check, monkeypatch, tmp_path):
     archiver = ArchiverStatus(at=now, head=100, stored=99, waiting_since=now - 7)
     state_files.store(monkeypatch, tmp_path, keeper_status.FILE, status)
     state_files.store(monkeypatch, tmp_path, archiver_status.FILE, archiver)
-    text = check(replace(HEALTHY, cluster_id=None), in_action=False).text
+    compared = Comparison(HEALTHY.members, {0: 105, 1: 105, 2: 104})
+    text = check(replace(HEALTHY, cluster_id=None, comparison=compared), in_action=False).text
+    assert "15 revisions behind" in text and "ms (db-2)" in text
     (line,) = (each for each in text.splitlines() if "lost" in each)
     assert line.endswith("at most the last 7 s of writes")
 
@@ -157,6 +160,7 @@ def test_every_advisory_is_listed_in_order_with_its_remedy(check):
     ("found", "saved", "second_line"),
     [
         (NO_QUORUM, UnitStatus("healthy", "active", "Healthy"), "`juju run db/leader recover`"),
+        (NO_QUORUM, UnitStatus("degraded"), "`juju run db/leader recover`"),
         (NO_QUORUM, UnitStatus("down", "blocked", "Run `this`"), "status of db/0: Run `this`"),
         (HEALTHY, UnitStatus("backups", "blocked", "Backups fail"), "Backups fail"),
         (HEALTHY, UnitStatus("quorum-lost", "blocked", "Run `recover`"), "at risk"),

@@ -31,7 +31,7 @@ def test_new_leader_lists_members_from_databags(tmp_path, monkeypatch):
     node = fake_unit.create(tmp_path, peers)
     states, advice = recover_preview.check_other_members(node, "etcd/7")
     assert list(states.values()) == ["https://b:2380 answers", "https://c:2380 cannot be reached"]
-    assert "etcd/7 cannot reach etcd/2 at c:2380, etcd/3." in advice
+    assert "etcd/7 cannot reach etcd/2 at c:2380, etcd/3\n" in advice
     assert "etcd/1 at b:2380 can be reached" in advice
     peers.others = (Unit("etcd/1"),)
     assert "etcd/3" not in recover_preview.check_other_members(node, "etcd/7")[1]
@@ -44,7 +44,7 @@ def test_advice_never_switches_off_the_chosen_unit(tmp_path, monkeypatch):
     node = fake_unit.create(tmp_path, fake_unit.Peers(published=Unit("etcd/0")))
     states, advice = recover_preview.check_other_members(node, "etcd/1")
     assert states["etcd-1"] == "https://b:2380 cannot be reached"
-    assert advice.startswith("etcd/0 cannot reach etcd/2 at c:2380. Make sure")
+    assert advice.startswith("etcd/0 cannot reach etcd/2 at c:2380\nMake sure")
 
 
 @pytest.mark.parametrize(("state", "warns"), [(Service.FAILED, True), (Service.RUNNING, False)])

@@ -434,4 +434,16 @@ def test_preview_advises_only_clients_that_may_exist(charm, monkeypatch, stored,
     monkeypatch.setattr(restore.record, "read_record", lambda _: stored)
     charm.detail = replace(charm.detail, extra_state="authentication")
     lines = run(charm, {"time": "latest", "dry-run": True})["message"].splitlines()
-    assert [line.partition("logs in ")[2] for line in lines if "password" in line] == advice
+    assert [line.partition("logs in ")[2] for line in lines if "restart" in line] == advice
+
+
+@pytest.mark.parametrize(("token", "noted"), [("t", False), ("later", True)])
+def test_preview_says_that_writes_since_a_restore_are_left_out(charm, token, noted):
+    charm.peers.record = replace(CURRENT, source=generation.Source.BACKUP, token=token)
+    message = run(charm, {"backup-id": BACKUP_ID, "dry-run": True})["message"]
+    assert ("since the last restore" in message) is noted
+
+
+def test_preview_repeats_no_warning_and_no_command():
+    results = {"message": "Warning: old.\nRun `this`", "run": "this", "warning": "old"}
+    assert actions._complete_preview(results) == results["message"]

@@ -73,10 +73,11 @@ def test_client_rotation_lists_issued_certificates(tmp_path):
     node = unit(tmp_path, ours=ours, handed=issued.to_text(handed))
     found = rotate_ca.describe_rotation(node, "client")
     assert ": server, client, gateway." in found["certificates"]
-    _, deadline, _, *people = found["clients"].splitlines()
+    _, deadline, *people = found["clients"].splitlines()
     assert "gives you 1d " in deadline
     assert "gives you 1d " in found["client-restarts"]
     assert people == ["operator, 12 days old, serial ab"]
+    assert "db relation" not in str(found)
 
 
 def test_client_rotation_reports_when_no_certificate_needs_reissue(tmp_path):

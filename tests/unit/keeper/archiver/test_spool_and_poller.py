@@ -158,6 +158,7 @@ def test_segment_header_stays_small_after_outage():
         ({"head": 9, "stored": 9}, "the archive has every change"),
         ({"head": 9, "stored": 4, "waiting_since": 95.0}, "is 5 revisions behind"),
         ({"head": 9, "stored": 4, "error": "the store is away"}, r"behind \(the store is away\)"),
+        ({"head": 9, "stored": 9, "error": "no quorum"}, r"not advancing \(no quorum\)"),
         ({"gap": "revisions 3 to 5 were not archived", "gap_at": 40.0}, "not archived, 60 s ago"),
         ({"head": 9, "stored": 9, "gap_end": 5}, "cannot be restored until the next backup"),
     ],
