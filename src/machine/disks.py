@@ -21,7 +21,7 @@ def find_problem(path: pathlib.Path) -> str:
     if (found := _examine(path)) is None:
         return ""
     # After an error, ext4 can reject writes without setting the flag.
-    if found.f_flag & os.ST_RDONLY or "emergency_ro" in procfs.mount_options(path):
+    if found.f_flag & os.ST_RDONLY or "emergency_ro" in procfs.find_mount(path).options:
         return _describe_read_only(path)
     # Btrfs reports no inodes at all. XFS and ZFS derive the free inodes from the free space.
     has_space = found.f_bavail * found.f_frsize >= files.SPACE_MARGIN
@@ -42,7 +42,7 @@ def describe_full(path: pathlib.Path) -> str:
 
 def forbids_programs(path: pathlib.Path) -> bool:
     """Return whether the file system of `path` is mounted with `noexec`."""
-    return "noexec" in procfs.mount_options(path)
+    return "noexec" in procfs.find_mount(path).options
 
 
 def explain(error: Exception) -> str:

@@ -22,13 +22,13 @@ import tempfile
 from typing import TYPE_CHECKING
 
 import errors
+from machine import procfs
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator
 
 MEMORY = pathlib.Path("/run/etcd-charm")
 """A directory on tmpfs, for files that need not survive a reboot."""
-_MOUNTS = pathlib.Path("/proc/self/mountinfo")
 _DIRECTORY_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
 _MAX_SYMLINKS = 40  # in one path, as in Linux
 _MAX_READ = 1 << 20  # bytes
@@ -490,19 +490,9 @@ def used_bytes(root: pathlib.Path) -> int:
 
 def is_mount(path: pathlib.Path) -> bool:
     """Return whether `path` is a mount point, including a bind mount. Symlinks are followed."""
-    return os.fsencode(path.resolve()) in _mount_points()
+    return mount_point(path) == path.resolve()
 
 
 def mount_point(path: pathlib.Path) -> pathlib.Path:
     """Return the mount point of the file system that contains `path`. Symlinks are followed."""
-    resolved = path.resolve()
-    mounted = _mount_points()
-    places = (place for place in (resolved, *resolved.parents) if os.fsencode(place) in mounted)
-    return next(places, pathlib.Path("/"))
-
-
-def _mount_points() -> set[bytes]:
-    """Return all mount points."""
-    # A path can contain any bytes. The kernel escapes only white space and backslashes, in octal.
-    lines = (line.split(b" ") for line in _MOUNTS.read_bytes().split(b"\n") if line)
-    return {fields[4].decode("unicode_escape").encode("latin-1") for fields in lines}
+    return procfs.find_mount(path).point

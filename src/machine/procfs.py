@@ -8,8 +8,10 @@ import os
 import pathlib
 import struct
 import time
+from typing import NamedTuple
 
 _PROC = pathlib.Path("/proc")
+_MOUNTS = _PROC / "self/mountinfo"
 _TCP_ESTABLISHED, _TCP_LISTEN = "01", "0A"
 _DELETED = " (deleted)"
 
@@ -87,31 +89,40 @@ def replaced_code(pid: int) -> set[pathlib.Path]:
     }
 
 
+class Mount(NamedTuple):
+    """A mounted file system. `options` has those of the mount and of the file system."""
+
+    point: pathlib.Path
+    kind: str
+    device: str
+    options: list[str]
+
+
+def find_mount(path: pathlib.Path) -> Mount:
+    """Return the mount that holds a path, which may be a bind mount. Symlinks are followed."""
+    resolved = pathlib.Path(os.path.realpath(path))
+    found = Mount(pathlib.Path("/"), "", "", [])
+    for line in filter(None, _MOUNTS.read_bytes().split(b"\n")):
+        _, _, _, _, point, options, *_, kind, device, more = map(_unescape, line.split(b" "))
+        mount = Mount(pathlib.Path(point), kind, device, f"{options},{more}".split(","))
+        # A later mount hides an earlier mount at the same point.
+        if resolved.is_relative_to(mount.point) and mount.point.is_relative_to(found.point):
+            found = mount
+    return found
+
+
+def _unescape(field: bytes) -> str:
+    """Decode a field of any bytes. The kernel escapes white space and backslashes, in octal."""
+    return os.fsdecode(field.decode("unicode_escape").encode("latin-1"))
+
+
 def describe_disk(folder: pathlib.Path) -> str:
     """Return the device and the mount point that hold a folder, such as `/dev/vdb on /srv`."""
-    device, point, _, _ = _find_mount(folder)
-    return f"{device} on {point}" if point else str(folder)
+    mount = find_mount(folder)
+    return os.fsencode(f"{mount.device} on {mount.point}").decode(errors="replace")
 
 
 def is_in_memory(folder: pathlib.Path) -> bool:
     """Return whether a folder is on a file system or a device that a reboot erases."""
-    device, _, kind, _ = _find_mount(folder)
-    return kind in ("tmpfs", "ramfs") or device.startswith(("/dev/ram", "/dev/zram"))
-
-
-def mount_options(folder: pathlib.Path) -> list[str]:
-    """Return the options with which a folder's file system is mounted, such as `noexec`."""
-    return _find_mount(folder)[3].split(",")
-
-
-def _find_mount(folder: pathlib.Path) -> tuple[str, str, str, str]:
-    """Return the device, mount point, type and options of a folder's mount, or empty texts."""
-    path = pathlib.Path(os.path.realpath(folder))
-    found = ("", "", "", "")
-    with contextlib.suppress(OSError):
-        for row in (_PROC / "self/mounts").read_text(errors="replace").splitlines():
-            device, point, kind, options = (x.replace("\\040", " ") for x in row.split()[:4])
-            # A later mount hides an earlier mount at the same point.
-            if len(point) >= len(found[1]) and path.is_relative_to(point):
-                found = device, point, kind, options
-    return found
+    mount = find_mount(folder)
+    return mount.kind in ("tmpfs", "ramfs") or mount.device.startswith(("/dev/ram", "/dev/zram"))

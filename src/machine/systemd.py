@@ -10,6 +10,7 @@ import errors
 from machine import files, processes
 
 if TYPE_CHECKING:
+    import subprocess
     from collections.abc import Mapping
 
 SYSTEM_UNITS = pathlib.Path("/etc/systemd/system")
@@ -100,6 +101,23 @@ def anonymous_memory(name: str) -> int:
     return next((int(line.split()[1]) for line in lines if line.startswith("anon ")), 0)
 
 
-def systemctl(*arguments: str) -> None:
-    """Run `systemctl`, and raise `errors.ToolError` if it fails."""
-    processes.check_output(["systemctl", *arguments])
+def read_properties(unit: str, *names: str) -> dict[str, str]:
+    """Return properties of a unit.
+
+    Raises:
+        errors.ToolError: `systemctl` failed, which must not be mistaken for a stopped service.
+    """
+    shown = systemctl("show", unit, f"--property={','.join(names)}").stdout
+    return dict(line.split("=", 1) for line in shown.splitlines() if "=" in line)
+
+
+def systemctl(
+    *arguments: str, timeout: float = 30.0, check: bool = True
+) -> subprocess.CompletedProcess[str]:
+    """Run `systemctl`. Raise `errors.ToolError` if it cannot run, or with `check` if it fails."""
+    completed = processes.run_tool(["systemctl", *arguments], timeout)
+    if check and completed.returncode:
+        raise errors.ToolError(
+            f"systemctl {' '.join(arguments)} failed", completed.stdout + completed.stderr
+        )
+    return completed

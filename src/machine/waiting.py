@@ -26,6 +26,17 @@ def wait_until(condition: Callable[[], _T], timeout: float, interval: float = 0.
     return result
 
 
+def raise_after(seconds: float, error: Exception) -> Callable[[], None]:
+    """Return a function that raises `error` if it is called more than `seconds` from now."""
+    deadline = time.monotonic() + seconds
+
+    def check() -> None:
+        if time.monotonic() > deadline:
+            raise error
+
+    return check
+
+
 class TimeLimitReached(BaseException):
     """Raised by `time_limit`. It is no `Exception`, so the interrupted code does not handle it."""
 

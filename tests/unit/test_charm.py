@@ -34,7 +34,7 @@ from hook.context.unit import Node
 from hook.lifecycle import install as lifecycle_install
 from hook.lifecycle.machine_owner import ForeignEtcdError
 from hook.reconcile.driver import Reconciler
-from machine import files, juju_exec
+from machine import files, juju_exec, procfs
 from relations.peer.databags import LeadershipLostError
 from relations.peer.relation import Peers
 from relations.peer.schema import PeerError
@@ -233,14 +233,14 @@ def test_late_mounted_disk_is_not_data_loss(context, monkeypatch, tmp_path, copi
     monkeypatch.setattr(lifecycle_install, "install_error", lambda: "")
     ran: list[bool] = []
     monkeypatch.setattr(hook_run, "run", lambda *_, **__: ran.append(True))
-    monkeypatch.setattr(files, "_MOUNTS", tmp_path / "mountinfo")
+    monkeypatch.setattr(procfs, "_MOUNTS", tmp_path / "mountinfo")
     line, machines = (
         "57 28 8:1 / {} rw - ext4 /dev/sdb rw\n",
         "1 1 8:0 / / rw - ext4 /dev/sda rw\n",
     )
-    files._MOUNTS.write_text(machines + line.format(str(disk).replace(" ", "\\040")))
+    procfs._MOUNTS.write_text(machines + line.format(str(disk).replace(" ", "\\040")))
     context.run(context.on.config_changed(), state())
-    files._MOUNTS.write_text(machines)
+    procfs._MOUNTS.write_text(machines)
     if copied:  # The operator moved the data to the root disk.
         (root.resolve() / "current").mkdir(parents=True)
     after = context.run(context.on.start(), state())

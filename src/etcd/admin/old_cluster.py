@@ -151,12 +151,7 @@ def _probe_peer(member: Member, cluster_id: int, tls: TLSFiles) -> _PeerProbe:
     url = urllib.parse.urlsplit(member.peer_urls[0])
     managed = False
     try:
-        context = https.context(tls.ca, tls.cert, tls.key)
-        with contextlib.closing(
-            http.client.HTTPSConnection(
-                url.hostname or "", url.port, timeout=TIMEOUT, context=context
-            )
-        ) as connection:
+        with contextlib.closing(https.connect(member.peer_urls[0], tls, TIMEOUT)) as connection:
             try:
                 connection.connect()
             except OSError as error:

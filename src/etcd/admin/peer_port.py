@@ -127,7 +127,7 @@ def has_removed(
     """
     headers = _raft_headers(status)
     try:
-        with contextlib.closing(_connect(peer_url, tls, _REMOVAL_TIMEOUT)) as connection:
+        with contextlib.closing(https.connect(peer_url, tls, _REMOVAL_TIMEOUT)) as connection:
             connection.request("GET", f"/raft/stream/message/{member_id:x}", headers=headers)
             code = connection.getresponse().status
     except (OSError, ValueError, http.client.HTTPException):
@@ -150,7 +150,7 @@ def request_leader_transfer(
     message = proto.RaftHardState(term=kind, vote=leader.member_id, commit=successor)
     with (
         contextlib.suppress(OSError, ValueError, http.client.HTTPException),
-        contextlib.closing(_connect(peer_url, tls, _TRANSFER_TIMEOUT)) as connection,
+        contextlib.closing(https.connect(peer_url, tls, _TRANSFER_TIMEOUT)) as connection,
     ):
         connection.request("POST", "/raft", message.SerializeToString(), _raft_headers(leader))
         connection.getresponse()
@@ -164,17 +164,9 @@ def _raft_headers(status: EndpointStatus) -> dict[str, str]:
     }
 
 
-def _connect(peer_url: str, tls: TLSFiles, timeout: float) -> http.client.HTTPSConnection:
-    url = urllib.parse.urlsplit(peer_url)
-    context = https.context(tls.ca, tls.cert, tls.key)
-    return http.client.HTTPSConnection(
-        url.hostname or "", url.port, timeout=timeout, context=context
-    )
-
-
 def _read_members(peer_url: str, tls: TLSFiles) -> tuple[GenerationId, list[dict[str, Any]]]:
     """Return the cluster generation that a member's certificate names, and its member list."""
-    with contextlib.closing(_connect(peer_url, tls, TIMEOUT)) as connection:
+    with contextlib.closing(https.connect(peer_url, tls, TIMEOUT)) as connection:
         connection.request("GET", "/members")
         certificate: Any = cast("ssl.SSLSocket", connection.sock).getpeercert()
         members = json.loads(connection.getresponse().read(_MAX_RESPONSE))

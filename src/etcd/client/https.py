@@ -40,20 +40,27 @@ def _cached_context(tls: TLSFiles, _contents: tuple[bytes, ...]) -> ssl.SSLConte
     return context(tls.ca, tls.cert, tls.key)
 
 
+def connect(endpoint: str, tls: TLSFiles, timeout: float) -> http.client.HTTPSConnection:
+    """Return a connection that is opened by its first request. Proxy variables are ignored.
+
+    Raises:
+        OSError: the TLS files are unusable.
+    """
+    url = urllib.parse.urlsplit(endpoint)
+    contents = tuple(file.read_bytes() for file in (tls.ca, tls.cert, tls.key))
+    cached = _cached_context(tls, contents)
+    return http.client.HTTPSConnection(
+        url.hostname or "", url.port or 2379, timeout=timeout, context=cached
+    )
+
+
 def get(endpoint: str, path: str, tls: TLSFiles, timeout: float) -> str:
-    """Return the text of a page. Proxy variables are ignored.
+    """Return the text of a page.
 
     Raises:
         OSError: the TLS files are unusable, the request failed, or the status is not 200.
     """
-    url = urllib.parse.urlsplit(endpoint)
-    contents = tuple(file.read_bytes() for file in (tls.ca, tls.cert, tls.key))
-    connection = http.client.HTTPSConnection(
-        url.hostname or "",
-        url.port or 2379,
-        timeout=timeout,
-        context=_cached_context(tls, contents),
-    )
+    connection = connect(endpoint, tls, timeout)
     try:
         connection.request("GET", path)
         response = connection.getresponse()

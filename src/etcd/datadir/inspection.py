@@ -28,7 +28,7 @@ CLOSED_MARKER = StateFile(
     mode=0o600,
 )
 ETCD_DIR = "etcd"
-_RAFT_SNAPSHOT = re.compile(r"[0-9a-f]{16}-([0-9a-f]{16})\.snap")  # term and index
+_RAFT_SNAPSHOT = re.compile(r"[0-9a-f]{16}-[0-9a-f]{16}\.snap")  # term and index
 _TRANSIENT_ERRNOS = (errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EAGAIN, errno.EINTR)
 """Errors that come from a temporary shortage on the machine, not from damaged data."""
 
@@ -103,11 +103,15 @@ def logged_index(data_dir: pathlib.Path) -> int:
     return 0
 
 
+def list_raft_snapshots(data_dir: pathlib.Path) -> list[pathlib.Path]:
+    """Return the raft snapshot files, oldest first. Like etcd, ignore files with other names."""
+    paths = files.list_directory(data_dir / "member" / "snap", ".snap")
+    return [path for path in paths if _RAFT_SNAPSHOT.fullmatch(path.name)]
+
+
 def raft_snapshot_index(data_dir: pathlib.Path) -> int:
     """Return the index of the newest raft snapshot, or 0 if there is none."""
-    paths = files.list_directory(data_dir / "member" / "snap", ".snap")
-    found = (_RAFT_SNAPSHOT.fullmatch(path.name) for path in paths)
-    return max((int(match[1], 16) for match in found if match), default=0)
+    return max((int(path.name[17:33], 16) for path in list_raft_snapshots(data_dir)), default=0)
 
 
 def database_size(data_dir: pathlib.Path) -> int:

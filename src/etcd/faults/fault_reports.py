@@ -11,7 +11,7 @@ import errors
 from cluster.model.view import Fault
 from etcd.faults import stall
 from etcd.server import service
-from machine import codec, files, processes, state_file
+from machine import codec, files, state_file, systemd
 from machine.state_file import StateFile
 
 _FRESH = 30.0  # seconds for which a report of a stall is valid
@@ -60,9 +60,8 @@ def write(file: StateFile[FaultReport, FaultReport], report: FaultReport) -> Non
 
 def ready_pid() -> int:
     """Return the PID of etcd if systemd knows that it has finished starting, otherwise 0."""
-    command = ["systemctl", "show", service.UNIT, "--property=ActiveState,MainPID"]
     with contextlib.suppress(errors.ToolError, KeyError, ValueError):
-        shown = dict(line.split("=", 1) for line in processes.check_output(command).split())
+        shown = systemd.read_properties(service.UNIT, "ActiveState", "MainPID")
         return int(shown["MainPID"]) if shown["ActiveState"] == "active" else 0
     return 0
 

@@ -16,7 +16,6 @@ import contextlib
 import functools
 import secrets
 import shutil
-import time
 from typing import TYPE_CHECKING
 
 import errors
@@ -29,7 +28,7 @@ from etcd.server.temporary import TemporaryEtcdError
 from etcd.storage import bbolt, bbolt_writer, wal, wal_tail
 from etcd.storage.bbolt import FormatError
 from etcd.storage.wal_tail import LogProblem, Tail
-from machine import files
+from machine import files, waiting
 
 if TYPE_CHECKING:
     import pathlib
@@ -167,14 +166,8 @@ def _run_requests(
     in_place.restore(database, config.data_dir, run_restore)
     database.unlink(missing_ok=True)
     wal.append_committed(config.data_dir, [request.data for request in tail.requests])
-    until = time.monotonic() + timeout
-
-    def check_deadline() -> None:
-        if time.monotonic() > until:
-            raise errors.DataError(
-                f"etcd did not start on a copy of the data within {timeout:.0f} s"
-            )
-
+    late = errors.DataError(f"etcd did not start on a copy of the data within {timeout:.0f} s")
+    check_deadline = waiting.raise_after(timeout, late)
     with temporary.run_on_copy(config) as member, member.client() as client:
         member.await_healthy(client, check_deadline, allow_corrupt=True)
         client.snapshot(target, timeout=timeout)

@@ -9,7 +9,6 @@ from __future__ import annotations
 import contextlib
 import json
 import os
-import re
 import shutil
 import time
 from typing import TYPE_CHECKING
@@ -27,7 +26,7 @@ from etcd.server import config as etcd_config
 from etcd.server import service, temporary
 from etcd.server.temporary import TemporaryEtcdError
 from etcd.storage import bbolt, snapshot_hash, wal
-from machine import files
+from machine import files, waiting
 
 if TYPE_CHECKING:
     import pathlib
@@ -43,7 +42,6 @@ SNAPSHOT_RATE = 64 << 20
 _COPY_RATE = 32 << 20
 _WRITES = 3
 _KEY = b"\0etcd-charm/rehearsal"
-_RAFT_SNAPSHOT_NAME = re.compile(r"[0-9a-f]{16}-[0-9a-f]{16}\.snap")  # term and index
 _ZEROS = bytes(64 << 10)
 _LARGEST_SNAPSHOT = 64 << 20  # bytes; a raft snapshot holds the membership but no keys
 
@@ -107,13 +105,7 @@ def needs_raft_snapshot(runs: tuple[int, ...], to: tuple[int, ...]) -> bool:
 
 def newest_snapshot(data_dir: pathlib.Path) -> str:
     """Return the file name of the newest raft snapshot, or "" if there is none."""
-    return max((path.name for path in _raft_snapshots(data_dir)), default="")
-
-
-def _raft_snapshots(data_dir: pathlib.Path) -> list[pathlib.Path]:
-    """Return the raft snapshot files. Like etcd, ignore files with other names."""
-    found = files.list_directory(data_dir / "member" / "snap", ".snap")
-    return [path for path in found if _RAFT_SNAPSHOT_NAME.fullmatch(path.name)]
+    return max((path.name for path in inspection.list_raft_snapshots(data_dir)), default="")
 
 
 def raft_snapshot(data_dir: pathlib.Path) -> tuple[str, bytes]:
@@ -165,7 +157,7 @@ def required_bytes(data_dir: pathlib.Path, database: int) -> int:
         data_dir: the member's data directory.
         database: the size of its database in bytes.
     """
-    copied = (*wal.log_files(data_dir), *_raft_snapshots(data_dir))
+    copied = (*wal.log_files(data_dir), *inspection.list_raft_snapshots(data_dir))
     return 2 * database + sum(path.lstat().st_size for path in copied)
 
 
@@ -186,8 +178,8 @@ def _copy(
     member = target / "member"
     (member / "snap").mkdir(parents=True)
     with bbolt.File(snapshot_file) as file:
-        applied = int.from_bytes(file.get(file.bucket(b"meta"), b"consistent_index") or b"", "big")
-    names = {path.name for path in _raft_snapshots(data_dir)}
+        applied = bbolt.applied_index(file)
+    names = {path.name for path in inspection.list_raft_snapshots(data_dir)}
     older = {
         name
         for name in {*names, earlier_raft_snapshot[0]}
@@ -206,7 +198,7 @@ def _copy(
         with contextlib.suppress(FileNotFoundError):
             _copy_sparse(path, member / "wal" / path.name)
     logs = wal.log_files(target)
-    since = int(newest_snapshot(target)[17:33] or "0", 16)
+    since = inspection.raft_snapshot_index(target)
     if (names and not older) or (logs and int(logs[0].name[17:33], 16) > since):
         raise errors.DataError(
             "Cannot make a consistent copy of the data: the member received too many writes "
@@ -266,29 +258,18 @@ def _run_release(
 
     If `downgrade_to` is a version, also downgrade the copy's storage to that version.
     """
-    loopback = temporary.make_config(config.name, folder)
+    tls = temporary.create_certificate(folder)
     isolated = structs.replace(
-        config,
-        data_dir=loopback.data_dir,
-        listen_client_urls=loopback.listen_client_urls,
-        advertise_client_urls=loopback.advertise_client_urls,
-        listen_peer_urls=loopback.listen_peer_urls,
-        advertise_peer_urls=loopback.advertise_peer_urls,
-        metrics_urls=(),
-        server_tls=loopback.server_tls,
-        peer_tls=loopback.peer_tls,
+        temporary.on_loopback(config, folder),
+        server_tls=tls,
+        peer_tls=tls,
         gateway_tls=None,
         gateway=True,
         revoked=None,
-        compare=False,
     )
-    wait = READY_TIMEOUT + inspection.database_size(loopback.data_dir) / snapshot.SLOW_DISK
-    until = time.monotonic() + wait
-
-    def check_deadline() -> None:
-        if time.monotonic() > until:
-            raise errors.ToolError(f"etcd did not become ready within {wait:.0f} s")
-
+    wait = READY_TIMEOUT + inspection.database_size(isolated.data_dir) / snapshot.SLOW_DISK
+    late = errors.ToolError(f"etcd did not become ready within {wait:.0f} s")
+    check_deadline = waiting.raise_after(wait, late)
     try:
         with temporary.run_on_copy(isolated, program) as member, member.client() as online:
             member.await_healthy(online, check_deadline)

@@ -152,22 +152,16 @@ def _unreadable_file(config: etcd_config.EtcdConfig, lines: Sequence[str]) -> st
 
 def _on_loopback(config: etcd_config.EtcdConfig, folder: pathlib.Path) -> etcd_config.EtcdConfig:
     """Return the configuration adapted for a single member that listens only on loopback."""
-    client_url, peer_url = (etcd_config.url("127.0.0.1", port) for port in temporary.free_ports(2))
+    loopback = temporary.on_loopback(config, folder)
+    (peer_url,) = loopback.advertise_peer_urls
     election = min(config.election_ms, _MAX_ELECTION_MS)
     return structs.replace(
-        config,
-        data_dir=folder / "data",
-        listen_client_urls=(client_url,),
-        advertise_client_urls=(client_url,),
-        listen_peer_urls=(peer_url,),
-        advertise_peer_urls=(peer_url,),
-        metrics_urls=(),
+        loopback,
         token="trial",  # noqa: S106 - a cluster token, not a password
         initial=InitialClusterState.NEW,
         initial_cluster=f"{config.name}={peer_url}",
         heartbeat_ms=min(config.heartbeat_ms, election // 5),
         election_ms=election,
-        compare=False,
     )
 
 

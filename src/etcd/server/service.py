@@ -10,7 +10,6 @@ import pathlib
 import re
 import signal
 import time
-from typing import TYPE_CHECKING
 
 import errors
 from cluster.maintenance import blocking
@@ -22,9 +21,6 @@ from etcd.server import hold
 from machine import files, juju_exec, libraries, processes, sandbox, state_file, systemd
 from machine.state_file import StateFile
 from machine.waiting import wait_until
-
-if TYPE_CHECKING:
-    import subprocess
 
 UNIT = "etcd.service"
 USER = "etcd"
@@ -117,7 +113,7 @@ def ensure_unit(data_root: pathlib.Path) -> bool:
     )
     # The distribution's package enables the unit only on a first install; a tarball never does.
     if not os.path.lexists(UNIT_FILE.parent / "multi-user.target.wants" / UNIT):
-        _systemctl("enable", UNIT, check=False)
+        systemd.systemctl("enable", UNIT, check=False)
     return changed
 
 
@@ -167,12 +163,12 @@ def start(wait: float = 0.0) -> bool:
     changed = state() is not Service.RUNNING
     if changed:
         juju_exec.expect_no_kill()
-        _systemctl("reset-failed", UNIT, check=False)
+        systemd.systemctl("reset-failed", UNIT, check=False)
         if not wait:
-            _systemctl("start", "--no-block", UNIT)
+            systemd.systemctl("start", "--no-block", UNIT)
     if wait:
         with contextlib.suppress(errors.ToolError):  # on a timeout, etcd continues to start
-            if _systemctl("start", UNIT, timeout=wait, check=False).returncode:
+            if systemd.systemctl("start", UNIT, timeout=wait, check=False).returncode:
                 await_active(until - time.monotonic())  # systemd retries a failed start
     return changed
 
@@ -189,12 +185,12 @@ def stop(*, last: bool = False) -> bool:
     """
     changed = state() in (Service.RUNNING, Service.FAILED)
     if changed and last:
-        _systemctl("stop", "--no-block", UNIT, check=False)
+        systemd.systemctl("stop", "--no-block", UNIT, check=False)
         if not wait_until(lambda: not systemd.service_pids(UNIT), KILL_GRACE_SECONDS, 0.02):
             juju_exec.expect_kill()
-            _systemctl("kill", "--signal=KILL", UNIT, check=False)
-    _systemctl("stop", UNIT, timeout=STOP_SECONDS + 30, check=changed)
-    _systemctl("reset-failed", UNIT, check=False)
+            systemd.systemctl("kill", "--signal=KILL", UNIT, check=False)
+    systemd.systemctl("stop", UNIT, timeout=STOP_SECONDS + 30, check=changed)
+    systemd.systemctl("reset-failed", UNIT, check=False)
     return changed
 
 
@@ -229,7 +225,7 @@ def state() -> Service:
     """
     if not installed() or not UNIT_FILE.exists():
         return Service.ABSENT
-    properties = _properties("ActiveState", "NRestarts")
+    properties = systemd.read_properties(UNIT, "ActiveState", "NRestarts")
     active = properties.get("ActiveState", "")
     restarts = int(properties.get("NRestarts") or 0)
     if active == "failed":
@@ -339,23 +335,13 @@ def _fingerprint(*, earlier_defaults: bool = False) -> str:
     return digest.hexdigest()
 
 
-def _properties(*names: str) -> dict[str, str]:
-    """Return systemd properties of the service.
-
-    If `systemctl` fails, this raises an error, so that the failure is not mistaken for a stopped
-    service.
-    """
-    properties = _systemctl("show", UNIT, f"--property={','.join(names)}").stdout
-    return dict(line.split("=", 1) for line in properties.splitlines() if "=" in line)
-
-
 def _property(name: str) -> str:
-    return _properties(name).get(name, "")
+    return systemd.read_properties(UNIT, name).get(name, "")
 
 
 def is_on_first_attempt() -> bool:
     """Return whether etcd is queued, starting or running, and has not exited since `start`."""
-    found = _properties("SubState", "NRestarts", "Job")
+    found = systemd.read_properties(UNIT, "SubState", "NRestarts", "Job")
     queued = found.get("SubState") == "dead" and bool(found.get("Job"))
     runs = found.get("SubState") in (*_STARTING, "running")
     return queued or (runs and found.get("NRestarts") == "0")
@@ -372,14 +358,3 @@ def await_exit(wait: float) -> bool:
     while (phase := _property("SubState")) in _STARTING and time.monotonic() < until:
         time.sleep(0.2)
     return phase not in (*_STARTING, "running")
-
-
-def _systemctl(
-    *arguments: str, timeout: float = 30.0, check: bool = True
-) -> subprocess.CompletedProcess[str]:
-    completed = processes.run_tool(["systemctl", *arguments], timeout)
-    if check and completed.returncode:
-        raise errors.ToolError(
-            f"systemctl {' '.join(arguments)} failed", completed.stdout + completed.stderr
-        )
-    return completed

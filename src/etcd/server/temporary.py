@@ -168,6 +168,21 @@ def make_config(
     )
 
 
+def on_loopback(config: etcd_config.EtcdConfig, folder: pathlib.Path) -> etcd_config.EtcdConfig:
+    """Return a member's configuration with free loopback ports, and the data in `folder/data`."""
+    client_url, peer_url = (etcd_config.url("127.0.0.1", port) for port in free_ports(2))
+    return structs.replace(
+        config,
+        data_dir=folder / "data",
+        listen_client_urls=(client_url,),
+        advertise_client_urls=(client_url,),
+        listen_peer_urls=(peer_url,),
+        advertise_peer_urls=(peer_url,),
+        metrics_urls=(),
+        compare=False,
+    )
+
+
 def start(
     config: etcd_config.EtcdConfig,
     *,

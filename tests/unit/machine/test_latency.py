@@ -40,18 +40,20 @@ def test_round_trip_needs_no_listener():
         assert len(latency.measure_round_trips(*unused.getsockname())) == 9
 
 
+def fake_mounts(folder, monkeypatch, rows):
+    line = "1 1 8:1 / {1} rw shared:1 - {2} {0} rw\n"
+    (folder / "mountinfo").write_text("".join(line.format(*row.split()) for row in rows))
+    monkeypatch.setattr(procfs, "_MOUNTS", folder / "mountinfo")
+
+
 def test_disk_is_named_by_its_innermost_mount(tmp_path, monkeypatch):
-    (tmp_path / "self").mkdir()
     rows = ["/dev/a / ext4", "/dev/b /my\\040data xfs", "/dev/c /my\\040database xfs"]
-    (tmp_path / "self" / "mounts").write_text("".join(f"{row} rw 0 0\n" for row in rows))
-    monkeypatch.setattr(procfs, "_PROC", tmp_path)
+    fake_mounts(tmp_path, monkeypatch, rows)
     assert procfs.describe_disk(tmp_path.parents[-1] / "my data/etcd") == "/dev/b on /my data"
 
 
 def test_volume_in_memory_is_recognized(tmp_path, monkeypatch):
-    (tmp_path / "self").mkdir()
     rows = ["/dev/a / ext4", "none /a tmpfs", "/dev/b /a/disk xfs", "/dev/zram0 /b ext4"]
-    (tmp_path / "self" / "mounts").write_text("".join(f"{row} rw 0 0\n" for row in rows))
-    monkeypatch.setattr(procfs, "_PROC", tmp_path)
+    fake_mounts(tmp_path, monkeypatch, rows)
     folders = [tmp_path.parents[-1] / name for name in ("a/etcd", "a/disk/etcd", "b", "c")]
     assert list(map(procfs.is_in_memory, folders)) == [True, False, True, False]

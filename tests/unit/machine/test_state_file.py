@@ -150,7 +150,8 @@ OTHER_FILES = {
     "the configuration of other programs": "config config_check temporary libraries"
     " service.configured_data_root service._fingerprint admin_command.ensure",
     "certificates and the CRL": "store.publish manager._write_crl operator_clients.server_ca"
-    " https.get trust_check peer_server._check_not_revoked peer_transfer.fetch process._prepared",
+    " https.connect trust_check peer_server._check_not_revoked peer_transfer.fetch"
+    " process._prepared",
     "what the start script writes": "service.needs_restart",
     "data, archives and reports": "dry_run._copy recorder.put unpacker._scan_zip"
     " diff.create_private report_sections ownership.may_hold_data mirror._replay",

@@ -11,6 +11,7 @@ import pytest
 from etcd.offline import salvage, snapshot
 from etcd.server import temporary
 from etcd.storage.wal_tail import LoggedRequest, Tail
+from machine import waiting
 
 if TYPE_CHECKING:
     import pathlib
@@ -37,7 +38,7 @@ def test_salvage_timeout_grows_with_size(
         client=lambda: contextlib.nullcontext(online),
         await_healthy=await_healthy,
     )
-    monkeypatch.setattr(salvage, "time", types.SimpleNamespace(monotonic=lambda: clock[0]))
+    monkeypatch.setattr(waiting, "time", types.SimpleNamespace(monotonic=lambda: clock[0]))
     monkeypatch.setattr(salvage.bbolt_writer, "keep_revision", lambda _: None)
     monkeypatch.setattr(salvage.in_place, "restore", lambda *_: None)
     monkeypatch.setattr(salvage.wal, "append_committed", lambda *_: None)

@@ -15,6 +15,7 @@ from etcd.release import dry_run
 from etcd.server import config as etcd_config
 from etcd.server import service, temporary
 from etcd.server.temporary import TemporaryMember
+from machine import waiting
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -39,7 +40,7 @@ def test_dry_run_timeout_grows_with_size(
     monkeypatch.setattr(service, "version", lambda: (3, 6, 16))
     monkeypatch.setattr(temporary, "start", lambda *_, **__: member)
     monkeypatch.setattr(dry_run, "_exercise", lambda _: None)
-    monkeypatch.setattr(dry_run, "time", types.SimpleNamespace(monotonic=lambda: clock[0]))
+    monkeypatch.setattr(waiting, "time", types.SimpleNamespace(monotonic=lambda: clock[0]))
     config = etcd_config.EtcdConfig("etcd-0", tmp_path, (3, 6, 16), (), (), (), ())
     assert "ready within 120 s" in dry_run._run_release(tmp_path, config, tmp_path)
     os.truncate(database, 8 * 10**9)

@@ -23,7 +23,7 @@ from etcd.release import install, staging
 from etcd.release import tarball as release_tarball
 from etcd.server import config as etcd_config
 from etcd.server import service
-from machine import apt, files, juju_exec, processes, systemd, users
+from machine import apt, files, juju_exec, processes, procfs, systemd, users
 from support import programs
 
 PROGRAM = programs.program()
@@ -555,23 +555,23 @@ def test_trigger_on_full_disk_raises_etcd_error(tmp_path, monkeypatch):
 
 def test_mount_is_found_behind_link(tmp_path, monkeypatch):
     (tmp_path / "juju").symlink_to(tmp_path / "disk")  # like a relocated /var/lib/juju
-    monkeypatch.setattr(files, "_MOUNTS", tmp_path / "mountinfo")
-    files._MOUNTS.write_text(f"57 28 8:1 / {tmp_path}/disk/data rw,relatime - ext4 /dev/sdb rw\n")
+    monkeypatch.setattr(procfs, "_MOUNTS", tmp_path / "mountinfo")
+    procfs._MOUNTS.write_text(f"57 28 8:1 / {tmp_path}/disk/data rw,relatime - ext4 /dev/sdb rw\n")
     assert files.is_mount(tmp_path / "juju" / "data")
 
 
 def test_undecodable_mount_name_is_tolerated(tmp_path, monkeypatch):
-    monkeypatch.setattr(files, "_MOUNTS", tmp_path / "mountinfo")
+    monkeypatch.setattr(procfs, "_MOUNTS", tmp_path / "mountinfo")
     line = "57 28 8:1 / {} rw,relatime - ext4 /dev/sdb rw\n"
-    files._MOUNTS.write_bytes(line.format("/media/B\xfccher").encode("latin-1"))
+    procfs._MOUNTS.write_bytes(line.format("/media/B\xfccher").encode("latin-1"))
     assert not files.is_mount(tmp_path)
 
 
 def test_mount_name_may_have_odd_line_breaks(tmp_path, monkeypatch):
     """The kernel escapes only spaces, tabs and newlines in a mount's name."""
-    monkeypatch.setattr(files, "_MOUNTS", tmp_path / "mountinfo")
+    monkeypatch.setattr(procfs, "_MOUNTS", tmp_path / "mountinfo")
     line = "57 28 0:9 /{0} {1} rw - fuse.sshfs host:/a{0} rw\n"
-    files._MOUNTS.write_text(
+    procfs._MOUNTS.write_text(
         line.format("\x0c", "/mnt") + line.format("\N{NO-BREAK SPACE}", tmp_path)
     )
     assert files.is_mount(tmp_path)
@@ -579,8 +579,8 @@ def test_mount_name_may_have_odd_line_breaks(tmp_path, monkeypatch):
 
 def test_mounts_and_free_space_are_read(tmp_path, monkeypatch):
     assert files.is_mount(pathlib.Path("/proc")) and not files.is_mount(tmp_path)
-    monkeypatch.setattr(files, "_MOUNTS", tmp_path / "mountinfo")  # a bind mount
-    files._MOUNTS.write_text(f"57 28 8:1 /srv {tmp_path} rw,relatime - ext4 /dev/sda1 rw\n")
+    monkeypatch.setattr(procfs, "_MOUNTS", tmp_path / "mountinfo")  # a bind mount
+    procfs._MOUNTS.write_text(f"57 28 8:1 /srv {tmp_path} rw,relatime - ext4 /dev/sda1 rw\n")
     assert files.is_mount(tmp_path)
     assert files.free_bytes(tmp_path / "not" / "there") > 0
     for mode in (0o750, 0o750, 0o700):
