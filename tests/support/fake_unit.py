@@ -137,8 +137,8 @@ class Peers:
         changed, self.upgraded = record != self.upgraded, record
         return changed
 
-    def external_cas(self) -> str:
-        return ""
+    def external_cas(self) -> dict:
+        return {}
 
     def scrapers(self) -> str:
         return ""

@@ -54,10 +54,10 @@ class TrackedCA(msgspec.Struct, frozen=True):
     """
 
     pem: str
-    first_seen: int
-    published_at: int = 0
-    trusted: bool = False
-    unused_since: int = 0
+    first_seen: int = msgspec.field(name="begun")
+    published_at: int = msgspec.field(default=0, name="everywhere")
+    trusted: bool = msgspec.field(default=False, name="learnt")
+    unused_since: int = msgspec.field(default=0, name="idle")
     relation: int | None = None
 
 

@@ -12,7 +12,6 @@ from cluster.ca import migration
 from cluster.ca.migration import Context, PublishingUnit
 from cluster.model.rotation_record import short_fingerprint
 from hook.certificates import operator_clients
-from relations.peer import external_cas
 from tls import certificate, issued, revocation, scrapers
 
 if TYPE_CHECKING:
@@ -39,7 +38,7 @@ class CaMigration:
         self._overlap = overlap
         self._applications = applications
         self._ours: dict[str, str] = {}
-        self._known = external_cas.read(peers)
+        self._known = peers.external_cas()
 
     @property
     def bundle(self) -> bytes:
@@ -68,7 +67,7 @@ class CaMigration:
         self._known = migration.update_tracked(known, needed, self._policy_input())
         for key in _by_fingerprint(received).keys() & self._known.keys():
             self._known[key] = structs.replace(self._known[key], relation=relation)
-        external_cas.write(self._peers, self._known)
+        self._peers.set_external_cas(self._known)
 
     def removed_cas(self, earlier: bytes, relation: int, trusted: bytes) -> bytes:
         """Return the CAs in `earlier` whose client certificates etcd must not accept.

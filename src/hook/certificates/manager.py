@@ -505,7 +505,11 @@ class Keyring:
         chains = sorted(self._peers.chains().items())
         overlap = self._peers.overlap(0.0)
         published = [self._peers.advertised_cas(name) for name, _ in chains]
-        decided = [self._peers.external_cas(), overlap.ended, *overlap.unconfirmed]
+        decided = [
+            repr(sorted(self._peers.external_cas().items())),
+            overlap.ended,
+            *overlap.unconfirmed,
+        ]
         relation = self._relation.relation_id
         text = json.dumps([chains, published, decided, relation, self._pinned.decode()])
         return hashlib.sha256((text + self._old_fingerprint).encode()).hexdigest()

@@ -28,7 +28,6 @@ from etcd.datadir import inspection
 from etcd.server import config as etcd_config
 from hook.context.local_state import LocalState
 from machine import juju_exec, procfs
-from relations.peer import external_cas
 from tls import certificate, pem_files, store
 
 if TYPE_CHECKING:
@@ -140,7 +139,7 @@ class Node(msgspec.Struct, frozen=True, dict=True):
         record = peers.generation()
         units = peers.units()
         policy = self.settings.policy
-        cas = external_cas.read(peers).values()
+        cas = peers.external_cas().values()
         return derive(
             *(peers.role_record(), record, peers.proposal(), peers.upgrade()),
             rotations=peers.rotations(),

@@ -41,6 +41,8 @@ if TYPE_CHECKING:
 
     import ops
 
+    from cluster.ca.migration import TrackedCA
+
 
 log = logging.getLogger(__name__)
 
@@ -507,15 +509,19 @@ class Peers:
         """Publish the CA chain of this unit's server certificate; "" for the cluster's own CA."""
         return self.set_extra(_CHAIN, pem)
 
-    def external_cas(self) -> str:
-        """Return the text in which the leader records external CAs.
+    def external_cas(self) -> dict[str, TrackedCA]:
+        """Return the external CAs by short fingerprint, or {} if the record is malformed.
 
-        `hook.certificates.ca_migration` uses this record.
+        The leader can rebuild the record from the CA chains that the units publish.
         """
-        return self._bags.get_app("authorities")
+        try:
+            return schema.EXTERNAL_CAS.read_json(self._bags.get_app("authorities")).authorities
+        except InputError:
+            return {}
 
-    def set_external_cas(self, text: str) -> bool:
-        """Write the record of external CAs. Leader only."""
+    def set_external_cas(self, known: dict[str, TrackedCA]) -> bool:
+        """Write the record of external CAs. `cluster.ca.migration` explains it. Leader only."""
+        text = schema.EXTERNAL_CAS.to_json(schema.ExternalCAs(known)) if known else ""
         return self._bags.set_app("authorities", text)
 
     def old_cas(self) -> tuple[bytes, bytes]:

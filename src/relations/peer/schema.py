@@ -11,6 +11,7 @@ import msgspec
 from msgspec import structs
 
 import errors
+from cluster.ca.migration import TrackedCA
 from cluster.model.generation import UNIT_NAME, Generation, detail_from_json, detail_to_json
 from cluster.model.role_record import RoleRecord
 from cluster.model.upgrade_record import Upgrade
@@ -157,6 +158,14 @@ def decode_upgrade(text: str) -> Upgrade | None:
     except InputError as error:
         raise PeerError(f"The upgrade record cannot be read ({error})") from error
 
+
+class ExternalCAs(msgspec.Struct, frozen=True):
+    """The leader's record of the external CAs, by short fingerprint."""
+
+    authorities: dict[str, TrackedCA] = msgspec.field(default_factory=dict[str, TrackedCA])
+
+
+EXTERNAL_CAS = codec.Codec(ExternalCAs, {"pem": codec.Form(any_text=True, max_length=64 << 10)})
 
 _MAX_UNIT_LENGTH = 64 * 1024  # characters in a unit's state
 _ADDRESS = r"https://(\[[0-9A-Fa-f:.]{2,45}\]|[A-Za-z0-9._-]{1,253}):[0-9]{1,5}"

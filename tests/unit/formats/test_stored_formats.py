@@ -61,7 +61,7 @@ from relations import certificates, db
 from relations.etcd_client import EtcdClients
 from relations.etcd_client_schema import Answer
 from relations.haproxy import Haproxy
-from relations.peer import external_cas, goal_state, schema
+from relations.peer import goal_state, schema
 from relations.peer.relation import BUNDLED, PACKAGE, Peers
 from support import state_files
 from tls import ca, certificate, csr, deadline, issued, revocation, store
@@ -445,7 +445,7 @@ def write_peers(charm: ops.CharmBase, read: dict[str, Any]) -> None:
     peers.set_revoked(revocation.to_text(read["revoked"]))
     peers.record_client_certificates(issued.to_text(read["clients"][0]))
     peers.publish_client_certificates(issued.to_text(read["clients"][1]))
-    peers.set_external_cas(recode(external_cas, read["external_cas"]))
+    peers.set_external_cas(read["external_cas"])
     for key in ("consumers", "consumers-had"):
         peers.set_state(key, recode(db_clients, read["state"][key]))
     if not read["db_credentials"]:
