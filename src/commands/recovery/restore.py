@@ -105,7 +105,7 @@ def run(charm: CharmInterface, params: Mapping[str, Any]) -> dict[str, str]:
         _check_not_replaced(charm, node)
         if source.file:
             sharing.start_share(node, proposal, source.unpacked)
-            local_file.keep_verified_copy(node, source.file)
+            local_file.keep_copy(node, source.file)
     # Make the next update-status hook do a full reconcile. Otherwise it could set the status back
     # to active.
     fast_path.invalidate()

@@ -14,7 +14,7 @@ from cluster.model.generation import (
 from etcd.offline import snapshot
 from hook.lifecycle import installed_releases
 from hook.restore import space_checks
-from machine import procfs
+from machine import files
 
 if TYPE_CHECKING:
     from collections.abc import Generator
@@ -65,24 +65,20 @@ def _copy_database(node: Node, path: pathlib.Path, folder: pathlib.Path) -> snap
         raise
 
 
-def keep_verified_copy(node: Node, file: VerifiedFile) -> None:
-    """Keep the copy of a plain file for this unit's `prepare`, which then need not copy it again.
+def keep_copy(node: Node, file: VerifiedFile) -> None:
+    """Keep the verified copy for this unit's `prepare`. Call this after `sharing.start_share`."""
+    file.copy.path.replace(_kept_path(node, unpacked=file.copy.unpacked))
 
-    The other units are served the original, because `prepare` changes the copy.
+
+def find_copy(node: Node, detail: LocalFile, *, unpacked: bool) -> pathlib.Path | None:
+    """Return the copy from `keep_copy`, or None unless it has the SHA-256 in `detail`.
+
+    A crash may have damaged the copy, because it is not flushed. An interrupted `prepare` may have
+    changed it.
     """
-    if not file.copy.unpacked:
-        file.copy.path.replace(verified_path(node, file.info.sha256))
+    path = _kept_path(node, unpacked=unpacked)
+    return path if path.exists() and files.sha256(path) == detail.sha256 else None
 
 
-def verified_path(node: Node, sha256: str) -> pathlib.Path:
-    """Return the path of the copy that `keep_verified_copy` keeps.
-
-    The copy is not flushed to disk, so a crash may damage it. Its name contains the boot ID, so
-    that it is not used after a reboot.
-    """
-    return node.download_dir / f"verified-{sha256}-{procfs.boot_id()}.db"
-
-
-def unpacked_path(node: Node, detail: LocalFile) -> pathlib.Path:
-    """Return where this unit keeps the database of a packed file while it serves it."""
-    return node.download_dir / f"unpacked-{detail.sha256}.db"
+def _kept_path(node: Node, *, unpacked: bool) -> pathlib.Path:
+    return node.download_dir / ("unpacked.db" if unpacked else "verified.db")

@@ -141,12 +141,10 @@ def _fetch(
     """Fetch the snapshot that `detail` describes into `directory`, and return its path."""
     if isinstance(detail, UnitSnapshot) and detail.unit == node.unit:
         return fetch.fetch(structs.replace(detail, url=""), directory).path
-    if (
-        isinstance(detail, LocalFile)
-        and (kept := local_file.verified_path(node, detail.sha256)).exists()
+    if isinstance(detail, LocalFile) and (
+        kept := local_file.find_copy(node, detail, unpacked=False)
     ):
-        # The caller changes the file. Rename it, so that a retry does not take it as verified.
-        return kept.replace(directory / "in-use.db")
+        return kept  # The caller may change it, because the other units are served the original.
     remote = other = None
     if isinstance(detail, RemoteBackup) and backups:
         remote, other = backups.remotes_for(detail)
@@ -162,8 +160,7 @@ def _fetch(
 def _source(node: Node, detail: SourceDetail) -> fetch.Source:
     """Return where this unit fetches the snapshot from."""
     if isinstance(detail, LocalFile) and detail.unit == node.unit:
-        unpacked = local_file.unpacked_path(node, detail)
-        path = str(unpacked) if unpacked.exists() else detail.path
+        path = str(local_file.find_copy(node, detail, unpacked=True) or detail.path)
         return fetch.FileSource(path, detail.sha256, detail.size)
     if isinstance(detail, SharedFile) and detail.url:
         return detail

@@ -12,13 +12,11 @@ from backup.local.store import LocalStore
 from backup.restore import peer_transfer
 from cluster.model.generation import (
     Generation,
-    LocalFile,
     SharedFile,
     UnitSnapshot,
 )
 from cluster.model.mode import Operation
 from cluster.rules import restore
-from hook.restore import local_file
 from machine import waiting
 
 if TYPE_CHECKING:
@@ -52,15 +50,12 @@ def start_share(node: Node, proposal: Generation, unpacked: pathlib.Path | None 
     Call this only after every check that can reject the proposal, because it replaces any file
     that is being served.
 
-    If the proposal's file is packed, `unpacked` is its database. That is served instead, and is
-    moved to where this unit's `prepare` finds it. Unpacking it again would give other bytes if a
-    write-ahead log was applied.
+    If the proposal's file is packed, `unpacked` is its database, which is served instead.
+    Unpacking it again would give other bytes if a write-ahead log was applied.
 
     Raises:
         RemoteError: the server cannot start.
     """
-    if unpacked and isinstance(proposal.detail, LocalFile):
-        unpacked = unpacked.replace(local_file.unpacked_path(node, proposal.detail))
     if shared := _file_shared_by(node, proposal):
         port = urllib.parse.urlsplit(shared.url).port or 0
         seconds = restore.prepare_timeout(proposal, node.settings.policy)

@@ -33,7 +33,7 @@ from hook.context.settings import Settings
 from hook.lifecycle import admin_command
 from hook.restore import local_file, prepare, propose, sharing
 from hook.restore.space_checks import QuotaError
-from machine import processes, procfs
+from machine import processes
 from support import fake_unit, snapshot_archives
 from support.any_record import replace
 
@@ -65,7 +65,7 @@ def restored(cluster, node, path: pathlib.Path, extra_state: str = "", **options
         detail = replace(detail, first_revision=detail.revision, extra_state=extra_state)
         proposal = Generation(2, "two", generation.Source.BACKUP, (initial_member,), detail)
         sharing.start_share(node, proposal, file.copy.path if file.copy.unpacked else None)
-        local_file.keep_verified_copy(node, file)
+        local_file.keep_copy(node, file)
     prepare.prepare(node, proposal, initial_member)
     (prepared,) = node.root.prepared_dir.iterdir()
     shutil.move(prepared / "etcd", member.data_dir)
@@ -76,17 +76,15 @@ def restored(cluster, node, path: pathlib.Path, extra_state: str = "", **options
 
 
 @pytest.mark.parametrize("event", ["original changed", "machine crashed", "hook killed"])
-def test_leader_prepares_from_whichever_copy_is_intact(node, tmp_path, monkeypatch, event):
+def test_leader_prepares_from_whichever_copy_is_intact(node, tmp_path, event):
     path, member = tmp_path / "snapshot.db", InitialMember("etcd/0", "https://127.0.0.1:2380")
     with local_file.verified_file(node, str(path)) as file:
         detail = propose.file_detail(node, str(path), file.info)
-        local_file.keep_verified_copy(node, file)
+        local_file.keep_copy(node, file)
     (damaged,) = node.download_dir.iterdir()
     if event == "original changed":
         damaged = path
-    elif event == "machine crashed":
-        monkeypatch.setattr(procfs, "boot_id", lambda: "the-next-boot")
-    else:
+    elif event == "hook killed":
         damaged = prepare._fetch(node, detail, node.download_dir, None)
     damaged.write_bytes(bytes(file.info.size))
     detail = replace(detail, first_revision=detail.revision)
