@@ -109,7 +109,7 @@ def test_rejected_second_restore_keeps_serving_file_of_first_restore(served, mon
 
     source = contextlib.nullcontext(restore_source.RestoreSource(DETAIL, ()))
     monkeypatch.setattr(restore_source, "open_source", lambda *_: source)
-    monkeypatch.setattr(restore, "_keep_authentication", lambda _, found: found)
+    monkeypatch.setattr(restore, "_apply_authentication", lambda _, found: found)
     monkeypatch.setattr(propose, "build_proposal", refuse)
     charm = types.SimpleNamespace(
         build_node=types.SimpleNamespace,
