@@ -324,7 +324,9 @@ class Backups:
         settings = self.node.settings
         options = RetentionOptions(settings.backup_retention, settings.archive_retention)
         claimant = Claimant(
-            *self.node.peers.identity, retention=options if settings.prunes else None
+            *self.node.peers.identity,
+            retention=options if settings.prunes else None,
+            backups_off=not settings.backup_interval,
         )
         if committed is None:
             return claimant

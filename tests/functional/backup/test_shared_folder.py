@@ -139,3 +139,15 @@ def test_twin_that_leaves_does_not_mark_the_folder(deploy, local):
     deploy("etcd").back_up()
     deploy("twin").configure("elsewhere")
     assert Catalog(local, FOLDER).read().move is None
+
+
+def test_drill_never_takes_the_folder(deploy, local):
+    deploy("etcd").back_up()
+    local.child(FOLDER).delete("snapshots/owner.json")
+    before = local.child(FOLDER).list()
+    drill = deploy("drill", interval=0.0)
+    assert "take-over" not in "; ".join(drill.preview(time="latest").notes)
+    for params in ({}, {"take_over": True, "stop_owner": True}):
+        with pytest.raises(BackupError, match="backups are off"):
+            drill.back_up(**params)
+    assert local.child(FOLDER).list() == before
