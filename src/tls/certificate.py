@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 import errors
+from values import plurals
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterable
@@ -285,11 +286,12 @@ def check_pair(
     if not key_matches(leaf, key):
         raise CertificateError("the private key does not belong to the certificate")
     if facts.not_after <= now:
-        raise CertificateError(f"the certificate expired {-facts.days_left(now):.0f} days ago")
+        days = plurals.count(round(-facts.days_left(now)), "day")
+        raise CertificateError(f"the certificate expired {days} ago")
     if facts.not_before > now + DAY:
+        days = plurals.count(round((facts.not_before - now) / DAY), "day")
         raise CertificateError(
-            f"the certificate is not valid for another {(facts.not_before - now) / DAY:.0f} days"
-            " (check the clocks)"
+            f"the certificate is not valid for another {days} (check the clocks)"
         )
     if not allows_usage(leaf, server=True):
         raise CertificateError("the certificate's extended key usage does not allow a server")

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from tls import certificate
+from values import plurals
 
 if TYPE_CHECKING:
     from cryptography import x509
@@ -88,12 +89,12 @@ def check(chain: Chain, now: float) -> None:
         begins = each.not_valid_before_utc.timestamp()
         ends = each.not_valid_after_utc.timestamp()
         if ends <= now:
-            days = (now - ends) / certificate.DAY
-            raise certificate.CertificateError(f"the CA '{name}' expired {days:.0f} days ago")
+            days = plurals.count(round((now - ends) / certificate.DAY), "day")
+            raise certificate.CertificateError(f"the CA '{name}' expired {days} ago")
         if begins > now + certificate.DAY:
-            days = (begins - now) / certificate.DAY
+            days = plurals.count(round((begins - now) / certificate.DAY), "day")
             raise certificate.CertificateError(
-                f"the CA '{name}' is not valid for another {days:.0f} days (check the clocks)"
+                f"the CA '{name}' is not valid for another {days} (check the clocks)"
             )
         try:
             is_ca = each.extensions.get_extension_for_class(x509.BasicConstraints).value.ca

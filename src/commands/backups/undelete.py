@@ -23,7 +23,7 @@ from commands.framework.host import Host
 from commands.framework.result import CommandResult
 from etcd.admin import formatting
 from machine import untrusted
-from values import juju_run
+from values import juju_run, plurals
 from values.action_params import format_params
 
 if TYPE_CHECKING:
@@ -235,7 +235,7 @@ def _mention_rest(count: int) -> str:
 
 def _summary(outcome: UndeleteOutcome, request: UndeleteRequest) -> Iterator[str]:
     """Yield the lines that say what was restored and what was not."""
-    keys = _count_keys(outcome.restored)
+    keys = plurals.count(outcome.restored, "key")
     verb = ("was" if outcome.restored == 1 else "were") if request.confirm else "would be"
     if request.overwrite:
         yield f"{keys} {verb} reverted to revision {outcome.revision}."
@@ -255,7 +255,7 @@ def _summary(outcome: UndeleteOutcome, request: UndeleteRequest) -> Iterator[str
     elif outcome.backup:
         yield f"The keys come from backup {outcome.backup}."
     for reason, count in outcome.skipped.items():
-        yield f"Skipped {_count_keys(count)} {_EXPLANATIONS[reason]}."
+        yield f"Skipped {plurals.count(count, 'key')} {_EXPLANATIONS[reason]}."
     if request.save_to:
         yield f"The full list is in {request.save_to}."
 
@@ -282,8 +282,9 @@ def _warnings(outcome: UndeleteOutcome, selection: Selection) -> Iterator[str]:
             better = f"revision {first.began - 1}"
         else:
             better = f"the time {manifest.format_time(first.requested_at - 1)}"
+        objects = plurals.count(len(findings.terminating), "object")
         yield (
-            f"{len(findings.terminating)} objects already had a deletion timestamp at revision "
+            f"{objects} already had a deletion timestamp at revision "
             f"{outcome.revision}, such as {_shorten(_decode(first.key))}. Where possible, each is "
             "restored as it was before it got that timestamp. Objects that were already deleted "
             f"at that revision are not restored. To restore them too, use {better}, which is "
@@ -320,10 +321,6 @@ def _search_warnings(outcome: UndeleteOutcome) -> Iterator[str]:
             "because its lease has expired. If that is the key you lost, its client must write it "
             "again"
         )
-
-
-def _count_keys(count: int) -> str:
-    return "1 key" if count == 1 else f"{count} keys"
 
 
 def _side_effect_warnings(findings: PlanFindings) -> Iterator[str]:

@@ -169,7 +169,7 @@ def _results(
         *source.notes,
         *(sentence for word, sentence in _STATE_NOTES.items() if word in carried),
         _UNSIGNED if backup and backup.authentic == "no" else "",
-        f"new revisions will start above {high}",
+        f"all current data is replaced, and new revisions start above {high}",
         state,
     ]
     results = {

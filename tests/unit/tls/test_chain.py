@@ -111,6 +111,7 @@ def test_broken_chain_is_rejected(cert, others, message):
     ("signer", "message"),
     [
         (issue("old", ends=-3, begins=-9), "the CA 'old' expired 3 days ago"),
+        (issue("old", ends=-1, begins=-9), "the CA 'old' expired 1 day ago"),
         (issue("new", begins=5), "'new' is not valid for another 5 days .check the clocks."),
         (issue("server", ca=False), "the issuer 'server' is not a CA"),
         (issue("bare", ca=None), "the issuer 'bare' is not a CA"),
