@@ -12,6 +12,8 @@ from backup.remote import rclone, selection, settings
 from backup.remote.error_map import RemoteError
 from backup.remote.selection import Choice
 from backup.restore import fetch
+from backup.standby.credentials import Primary
+from backup.standby.follower import Follower
 from etcd.offline import snapshot
 from hook.backups.manager import Backups
 from hook.backups.sources import RestoreSources
@@ -27,6 +29,18 @@ def store(tmp_path):
     server = minio.MinIO(tmp_path / "minio")
     with server.serving():
         yield server
+
+
+def follow(remote: rclone.Remote, keys, workdir) -> int:
+    """Return the revision that a standby could promote."""
+    workdir.mkdir()
+    follower = Follower(remote, Primary(archive_site.FOLDER, keys, 1.0), workdir)
+    survey = follower.survey()
+    follower.fetch_backup(survey.wanted_backup(None, ()))
+    follower.fetch_changes(survey)
+    point = follower.prove()
+    assert survey.shortfall(point) == ""
+    return point.revision
 
 
 @pytest.mark.parametrize("passphrase", ["off", "a long pass phrase"])
@@ -63,6 +77,7 @@ def test_archive_is_restored_from_before_an_attack(store, authority, tmp_path, p
 
     store.run(read_past, before=before)
     assert restore(connect(), "past") == revision
+    assert follow(connect(), site.keys, tmp_path / "standby") == revision
     with pytest.raises(RemoteError, match="sets version_at") as caught:
         connect().check()
     assert not caught.value.transient
