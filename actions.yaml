@@ -935,12 +935,13 @@ unpin-backup:
   additionalProperties: false
 
 export-credentials:
-  description: Put the keys that a standby needs into a Juju secret.
+  description: Put the keys for a standby or a total loss into a Juju secret.
   x-help: |
     Put what a standby needs into a Juju secret, which gives full access to this cluster. Leader
     only. From now on, this cluster stops if its standby is promoted. It needs the archive. Returns
-    secret-id, folder and copy.cmd (which saves the secret to a file). Run it again after `rotate-ca
-    domain=client`.
+    secret-id, folder and copy.cmd (which saves the secret to a file). Keep that file outside Juju, so
+    that clients keep their certificates after a total loss. Run it again after `rotate-ca
+    domain=client` or a change of cluster-name.
   additionalProperties: false
 
 reinstate:
