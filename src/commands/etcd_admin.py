@@ -21,7 +21,7 @@ from commands.backups import (
     snapshot,
 )
 from commands.diagnostics import report
-from commands.framework import admin_host, parameters, progress_bar, registry
+from commands.framework import parameters, progress_bar, registry
 from commands.framework.admin_host import AdminHost
 from commands.framework.result import CommandResult
 from commands.members import (
@@ -232,12 +232,12 @@ def _confirm(consequence: str) -> None:
 
 def _ask_charm(request: dict[str, Any], seconds: float) -> dict[str, Any]:
     """Run the charm with a request, and return its results."""
-    config = admin_host.keeper_config()
+    # Do not use the keeper's configuration: a unit that has never had data has none.
+    unit = generation.unit_name(AdminConfig.read().member)
+    charm_dir = pathlib.Path(__file__).parents[2]
     environment = {admin_command.REQUEST_VARIABLE: json.dumps(request)}
     with progress.phase("Waiting for the charm"), progress.relay(progress_file.read):
-        printed = juju_exec.run_hook(
-            config.unit, pathlib.Path(config.charm_dir), environment, seconds
-        )
+        printed = juju_exec.run_hook(unit, charm_dir, environment, seconds)
     return _parse_reply(printed)
 
 

@@ -8,7 +8,6 @@ import os
 import pathlib
 import shlex
 import sys
-import types
 
 import pytest
 
@@ -80,8 +79,6 @@ def test_command_accepts_its_arguments(
     def ask(*_: object) -> str:
         raise errors.UnreachableError("no response")
 
-    config = types.SimpleNamespace(unit="etcd/0", charm_dir="/charm")
-    monkeypatch.setattr(admin_host, "keeper_config", lambda: config)
     monkeypatch.setattr(admin_host.AdminHost, "backups", lambda _: Unreachable())
     monkeypatch.setattr(juju_exec, "run_hook", ask)
     monkeypatch.setattr(store, "Store", Unreachable)
@@ -210,8 +207,6 @@ def test_reply_holds_results_or_rejection():
 def test_restore_sends_only_given_sources(monkeypatch: pytest.MonkeyPatch, typed, given):
     sent: dict[str, str] = {}
     answer = '{"results": {"generation": "2", "revision": "5", "message": ""}}'
-    config = types.SimpleNamespace(unit="etcd/0", charm_dir="/charm")
-    monkeypatch.setattr(admin_host, "keeper_config", lambda: config)
     monkeypatch.setattr(juju_exec, "run_hook", lambda *asked: sent.update(asked[2]) or answer)
     monkeypatch.setattr(AdminConfig, "read", lambda: AdminConfig(()))
     etcd_admin._run_command(etcd_admin.build_parser().parse_args(["restore", *typed]))
@@ -220,14 +215,21 @@ def test_restore_sends_only_given_sources(monkeypatch: pytest.MonkeyPatch, typed
     assert json.loads(sent[admin_command.REQUEST_VARIABLE]) == {**usual, **given}
 
 
+def test_restore_reaches_the_charm_on_a_unit_without_a_keeper(monkeypatch):
+    asked = []
+    answer = '{"results": {"message": ""}}'
+    monkeypatch.setattr(juju_exec, "run_hook", lambda *given: asked.extend(given) or answer)
+    monkeypatch.setattr(AdminConfig, "read", lambda: AdminConfig((), member="my-staging-4"))
+    assert etcd_admin.main(["restore", "--time", "latest", "--dry-run"]) == 0
+    assert asked[0] == "my-staging/4" and (asked[1] / "metadata.yaml").exists()
+
+
 def test_restore_timeout_grows_with_file_size(
     monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path
 ):
     """The charm copies and verifies the file before it replies, possibly on a slow disk."""
     given: list[float] = []
     answer = '{"results": {"generation": "2", "revision": "5", "message": ""}}'
-    config = types.SimpleNamespace(unit="etcd/0", charm_dir="/charm")
-    monkeypatch.setattr(admin_host, "keeper_config", lambda: config)
     monkeypatch.setattr(juju_exec, "run_hook", lambda *asked: given.append(asked[3]) or answer)
     monkeypatch.setattr(AdminConfig, "read", lambda: AdminConfig(()))
     file = tmp_path / "snapshot.db"

@@ -28,7 +28,6 @@ from cluster.model.generation import (
 from cluster.model.view import Unit
 from commands import actions, etcd_admin
 from commands.backups import diff_backup
-from commands.framework import admin_host
 from commands.framework.action_base import ActionError, ActionHost
 from commands.members import alarm_disarm
 from commands.recovery import restore, restore_source, restore_wait
@@ -315,8 +314,6 @@ def admin(charm, monkeypatch):
         monkeypatch.setattr(sys, "stdout", stream())
         return etcd_admin.main(command.split())
 
-    config = types.SimpleNamespace(unit="etcd/0", charm_dir="/charm")
-    monkeypatch.setattr(admin_host, "keeper_config", lambda: config)
     monkeypatch.setattr(juju_exec, "run_hook", ask)
     monkeypatch.setattr(service, "blocks_clients", lambda: False)
     monkeypatch.setattr(AdminConfig, "read", lambda: AdminConfig((), progress=charm.progress))
