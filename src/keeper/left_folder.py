@@ -31,11 +31,11 @@ def record_move(folder: str, primary: RemoteSettings | None, copy: RemoteSetting
     config = keeper_files.CONFIG.read()
     if config is None or primary is None or not config.remote:
         return
-    places = [_open_memory(each, folder).name for each in (primary, copy) if each]
+    places = [_open_memory(each, folder).place for each in (primary, copy) if each]
     for old in filter(None, (keeper_files.REMOTE.read(), keeper_files.COPY.read())):
-        if _open_memory(old, config.folder).name in places:
+        if _open_memory(old, config.folder).place in places:
             continue
-        same_remote = _open_memory(old, folder).name in places
+        same_remote = _open_memory(old, folder).place in places
         remote = "" if same_remote else rclone.Remote(primary).location
         try:
             with waiting.time_limit(_TIME_LIMIT):

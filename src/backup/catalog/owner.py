@@ -130,7 +130,7 @@ class Move(msgspec.Struct, frozen=True):
         at: the Unix time at which the folder was left.
         folder: the new folder.
         remote: the new remote's location, or "" if it is the same remote.
-        place: the `FolderMemory.name` of the new folder.
+        place: the `FolderMemory.place` of the new folder.
     """
 
     at: float

@@ -102,11 +102,15 @@ class FolderMemory:
 
     Attributes:
         name: identifies the store and the folder. New credentials do not change it.
+        place: the same, but other remotes in the rclone configuration do not change it either.
     """
 
     def __init__(self, directory: pathlib.Path, remote: RemoteSettings, folder: str) -> None:
         store = [] if remote.path.startswith("/") else _ADDRESS.findall(remote.config)
-        self.name = hashlib.sha256(repr((remote.path, folder, store)).encode()).hexdigest()[:16]
+        self.name = _digest(remote.path, folder, store)
+        options = (item for name in remote.remote_names for item in remote.sections[name].items())
+        address = sorted(item for item in options if _ADDRESS.match(f"{item[0]} ="))
+        self.place = _digest(remote.path, folder, address)
         self._file = _SEEN.inside(directory, digest=self.name)
         backend = remote.store_options.get("type", "")
         self._is_object_store = backend in _OBJECT_STORES
@@ -121,10 +125,10 @@ class FolderMemory:
     def read(self, location: str) -> Remembered:
         """Return what the file says. `location` names the remote in messages."""
         if not self.is_expected:
-            return Remembered(location=location, place=self.name)
+            return Remembered(location=location, place=self.place)
         seen = self._file.read()
         cannot_unmount = self._is_object_store and seen.wrapper == self._wrapper
-        return Remembered(seen, location, cannot_unmount, self.name)
+        return Remembered(seen, location, cannot_unmount, self.place)
 
     def expect(self) -> None:
         """Record that the folder is in use, without knowing its backups."""
@@ -145,6 +149,10 @@ class FolderMemory:
     def _write(self, seen: _Seen) -> None:
         with contextlib.suppress(OSError):  # A full disk must not stop the backups.
             self._file.write(seen)
+
+
+def _digest(*parts: object) -> str:
+    return hashlib.sha256(repr(parts).encode()).hexdigest()[:16]
 
 
 def _is_later(backup_id: str, other: str) -> bool:

@@ -135,6 +135,18 @@ def test_folder_on_a_replaced_remote_names_the_new_one(deploy, local, tmp_path):
     assert Catalog(local, FOLDER).read().move is None, "the folder is in use again"
 
 
+def test_another_section_in_the_configuration_does_not_mark_the_folder(deploy, tmp_path):
+    (tmp_path / "bucket").mkdir()
+    config = f"[store]\ntype = alias\nremote = {tmp_path}/bucket\n"
+    other = f"[new]\ntype = alias\nremote = {tmp_path}/other\n"
+    production = deploy("etcd")
+    for text in (config, config + other, config):
+        remote = rclone.Remote(RemoteSettings(config=text, path="store:etcd"))
+        production.configure(remote=remote)
+        assert Catalog(remote, FOLDER).read().move is None
+        production.back_up()
+
+
 def test_twin_that_leaves_does_not_mark_the_folder(deploy, local):
     deploy("etcd").back_up()
     deploy("twin").configure("elsewhere")
