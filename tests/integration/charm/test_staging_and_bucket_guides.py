@@ -43,7 +43,7 @@ def production(juju, etcd_charm, shell) -> Cluster:
     juju.deploy(etcd_charm, "etcd")
     cluster = Cluster(juju).wait_healthy(1)
     cluster.put("/app/config", "first")
-    follow(BACKUPS, shell, cluster, "2. Set the remote")
+    follow(BACKUPS, shell, cluster, "2. Set the remote and the passphrase")
     shell.repeat(LIST, r"\| verified ")
     return cluster
 
@@ -78,7 +78,7 @@ def test_staging_copy_is_fresh_after_each_night(juju, production: Cluster, shell
     assert staging.wait_healthy(1).get("/app/config") == "second"
     assert staging.get("/app/experiment") == ""
     eventually(lambda: not staging.shell("staging/0", "find /var/lib/etcd -path '*/kept/*'"))
-    print(shell.run("juju status; juju run staging/leader health", check=False))
+    shell.run("juju status; juju run staging/leader health")
     log = production.shell(STORE, "journalctl -u s3-read-only")
     assert "read only file system" not in log.lower()
 
