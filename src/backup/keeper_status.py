@@ -225,8 +225,10 @@ class Status(msgspec.Struct, frozen=True):
         """Yield further warnings for `summary`."""
         if self.verification_error:
             yield f"the newest backup failed verification: {self.verification_error}"
-        if self.error or self._is_late(now):
-            yield f"the next backup is delayed: {self.error or 'the cause is unknown'}"
+        if self.error:
+            yield f"last error: {self.error}"
+        elif self._is_late(now):
+            yield "the next backup is late"
         if self.listed_at and now - self.listed_at > _OUTDATED:
             yield f"this unit last listed the remote {_age(now, self.listed_at)} ago"
         if self.writes_blocked:
