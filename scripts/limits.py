@@ -338,7 +338,10 @@ def certificates() -> Rows:
     return [
         ("`common-name` of a client certificate", f"{client_archive.MAX_NAME_BYTES} bytes"),
         ("Valid certificates for metrics", str(scrapers.MAX_CERTIFICATES)),
-        ("Revoked certificates that have not expired", f"{revocation._MAX_REVOKED:,}"),
+        (
+            "Revocations that are kept after the certificate expires",
+            f"{revocation._MAX_REVOKED:,}",
+        ),
         ("Key prefix of a client certificate", f"{client_archive.MAX_PREFIX_BYTES} bytes"),
         ("Key prefix of an `etcd-client` request", f"{admission.MAX_PREFIX_BYTES} bytes"),
         (

@@ -36,7 +36,7 @@ log = logging.getLogger(__name__)
 _START_EMPTY = ". To start a new, empty cluster instead, set cluster-name to an unused name"
 
 
-class Selection(NamedTuple):
+class ChosenSource(NamedTuple):
     """Stored data that is to be restored.
 
     Attributes:
@@ -67,13 +67,13 @@ class RestoreSources:
         cluster_name: str = "",
         *,
         check_keys: bool = False,
-    ) -> Selection:
+    ) -> ChosenSource:
         """Return the data that the parameters of `restore` name.
 
         `check_keys` also finds out whether it is empty, which may download a backup.
         """
 
-        def attempt() -> Selection:
+        def attempt() -> ChosenSource:
             if backup_id:
                 target = chooser.backup(backup_id)
             elif restore_target.is_latest(time):
@@ -85,7 +85,7 @@ class RestoreSources:
             leases = chooser.check_leases(target)
             detail = self._build_detail(target, leases.segment_list, cluster_name)
             warnings = tuple(filter(None, (leases.warning, *target.warnings)))
-            return Selection(detail, target, warnings, empty)
+            return ChosenSource(detail, target, warnings, empty)
 
         backups = self._backups.build_operations()
         with open_chooser(backups, cluster_name, damage_reports.read(self._node)) as chooser:

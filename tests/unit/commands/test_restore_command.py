@@ -34,7 +34,7 @@ from commands.recovery import restore, restore_source, restore_wait
 from etcd.offline import salvage, snapshot
 from etcd.server import service
 from etcd.storage.wal_tail import LogProblem, Tail
-from hook.backups.sources import Selection
+from hook.backups.sources import ChosenSource
 from hook.context.settings import Settings
 from hook.lifecycle import admin_command, install
 from hook.lifecycle.admin_command import AdminConfig, RestoreProgress
@@ -74,7 +74,7 @@ def charm(tmp_path, monkeypatch):
     made.target = RestoreTarget(RebuildPlan(7, base(7)), RecoveryPoints(Listing(())), 2)
     made.is_empty = False
     made.build_backups = lambda _: types.SimpleNamespace(
-        select=lambda *_, **__: Selection(made.detail, made.target, (), made.is_empty),
+        select=lambda *_, **__: ChosenSource(made.detail, made.target, (), made.is_empty),
         highest_revision=lambda: 9,
         refusal="",
         ownership_note=lambda _: "",
@@ -406,7 +406,7 @@ def test_diff_needs_one_thing_to_compare_with(given):
 def test_preview_is_short_with_the_warning_first_and_the_command_last(charm, monkeypatch):
     monkeypatch.setattr(restore, "_describe_firewall", lambda _: "")
     backups = charm.build_backups(None)
-    backups.select = lambda *_, **__: Selection(charm.detail, charm.target, ("old",), False)
+    backups.select = lambda *_, **__: ChosenSource(charm.detail, charm.target, ("old",), False)
     charm.build_backups = lambda _: backups
     charm.app = types.SimpleNamespace(name="etcd")
     monkeypatch.setattr(ActionHost, "require_leader", lambda _: None)
