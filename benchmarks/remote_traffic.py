@@ -36,7 +36,7 @@ from benchmarks.support.figures import MIB, Benchmark, Figure, log
 from functional import signing
 from keeper.archiver.start import Base
 from keeper.backups import verifier
-from keeper.backups.archive_pruner import ArchivePruner
+from keeper.backups.retention import ArchivePruner
 from keeper.standby import primary as primary_link
 from machine import processes, waiting
 

@@ -33,8 +33,7 @@ from hook.backups import last_writes, related_remote
 from hook.context import settings
 from hook.lifecycle import installed_releases
 from hook.standby import orders
-from keeper.archiver import poller, spool
-from keeper.archiver import process as archiver
+from keeper.archiver import poller, spool, start
 from keeper.backups import verifier
 from machine import files
 from relations import etcd_client, etcd_client_schema, fields
@@ -230,7 +229,7 @@ def backups() -> Rows:
         ),
         (
             "Archiver lag",
-            f"If the archiver falls {archiver.MAX_LAG_REVISIONS:,} revisions or "
+            f"If the archiver falls {start.MAX_LAG_REVISIONS:,} revisions or "
             f"{duration(poller._MAX_LAG)} behind etcd, it skips those changes and requests a "
             "backup.",
         ),

@@ -26,9 +26,8 @@ from hook import advisories, failures, unit_status
 from hook.backups.manager import Backups
 from hook.certificates import operator_clients
 from hook.context import config_rollout, stamp_copy
-from hook.context.hook_state import HookState
 from hook.context.local_state import LocalState
-from hook.context.unit import Node
+from hook.context.unit import HookState, Node
 from hook.lifecycle import admin_command, install, machine_owner
 from hook.lifecycle.machine_owner import ForeignEtcdError
 from hook.reconcile import fast_path

@@ -19,17 +19,22 @@ move this file: the systemd unit names it, and a running keeper detects a refres
 
 from __future__ import annotations
 
+import contextlib
 import logging
 import os
 import pathlib
 import signal
 import sys
+import time
 from typing import TYPE_CHECKING
 
 import background
+import errors
+from backup import keeper_files
 from cluster.modes import table
 from etcd.admin import drain
 from etcd.client import grpc_channel
+from etcd.client.api import Client
 from etcd.usage import trend
 from keeper import (
     crash_watch,
@@ -37,7 +42,6 @@ from keeper import (
     local_snapshots,
     mode_file,
     reporting,
-    size_recorder,
     systemd_unit,
     watchdog,
 )
@@ -111,7 +115,7 @@ def _start_tasks(
             10.0,
         ),
         ("auth-watch", AuthWatch(trigger).poll, 5.0, 5.0),
-        ("size-recorder", size_recorder.record_size, trend.INTERVAL, 60.0),
+        ("size-recorder", record_size, trend.INTERVAL, 60.0),
         ("metrics-port", exporter.apply_config, 5.0, 5.0),
         ("remote-metrics-port", remote_exporter.apply_config, 5.0, 5.0),
         ("disk-watch", disk_watch.DiskWatch(trigger).poll, disk_watch.INTERVAL, 60.0),
@@ -164,6 +168,22 @@ def main() -> int:
             task.stop(0)
         scheduler.close()
     return systemd_unit.ORPHANED_EXIT_CODE
+
+
+def record_size(
+    config_file: pathlib.Path = keeper_files.CONFIG.path, path: pathlib.Path = trend.FILE.path
+) -> None:
+    """Ask this unit's member for its size and the cluster's revision, and record them."""
+    # The monitor reports an etcd that does not respond. A measurement that is missing for that
+    # reason, or because the root disk is full, does no harm.
+    with contextlib.suppress(ValueError, OSError, errors.EtcdError):
+        config = keeper_files.CONFIG.at(config_file).load()
+        with Client([config.local], config.tls) as client:
+            status = client.status(config.local)
+            # The revision in the status would be stale on a member without quorum.
+            revision = client.revision()
+        in_use = status.db_in_use or status.db_size
+        trend.record(status.cluster_id, in_use, time.time(), path, revision=revision)
 
 
 if __name__ == "__main__":

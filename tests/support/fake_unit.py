@@ -18,9 +18,8 @@ from cluster.model.view import RestartLock
 from etcd.datadir.root import DataRoot
 from hook.backups.manager import Backups
 from hook.context.configurator import EtcdConfigurator
-from hook.context.hook_state import HookState
 from hook.context.settings import Settings
-from hook.context.unit import Node, Observation, ObservedNode
+from hook.context.unit import HookState, Node, Observation, ObservedNode
 from hook.reconcile.execute import Executor
 from relations.peer import network
 from tls import store

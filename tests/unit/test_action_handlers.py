@@ -24,7 +24,7 @@ from cluster.model.view import Alarm, Disk, DiskFacts, Member, Service, Unit
 from commands import etcd_admin
 from commands.backups import undelete
 from commands.framework import action_base
-from commands.recovery import newer_backups, recover, recover_preview, restore_source
+from commands.recovery import recover, recover_preview, restore_source
 from etcd.admin import compact_defrag
 from etcd.admin.compact_defrag import DefragResult
 from etcd.datadir.root import DataRoot
@@ -290,7 +290,7 @@ def test_recover_stops_before_an_avoidable_loss(
     monkeypatch.setattr(service, "DATA_ROOT", tmp_path)
     own = Disk("one", facts=DiskFacts(2, 90, 40))
     monkeypatch.setattr(DataRoot, "inspect_disk", lambda *_, **__: own)
-    monkeypatch.setattr(newer_backups, "find_revision", lambda _: reach)
+    monkeypatch.setattr(recover, "_find_newer_backup", lambda _: reach)
     monkeypatch.setattr(recover_preview, "damage_warning", lambda *_: damage)
     started = []
     monkeypatch.setattr(recover, "_start", lambda _, unit: started.append(unit))

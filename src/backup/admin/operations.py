@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import difflib
 import functools
 import time
 from typing import TYPE_CHECKING
@@ -12,8 +13,7 @@ from msgspec import structs
 
 import errors
 from backup import create, keeper_files, keeper_status, secondary, verify, worker
-from backup.admin import folders
-from backup.catalog import pins, repository
+from backup.catalog import listing, pins, repository
 from backup.catalog.listing import Listing
 from backup.catalog.manifest import Manifest
 from backup.catalog.owner import Deletions
@@ -32,6 +32,7 @@ from backup.remote.error_map import RemoteError
 from backup.restore import fetch
 from backup.verify import Verification
 from errors import BackupError
+from machine import untrusted
 from values import juju_run
 
 if TYPE_CHECKING:
@@ -40,9 +41,10 @@ if TYPE_CHECKING:
 
     from etcd.client.api import Client
 
-
 _MAX_SUGGESTED = 5  # local snapshots in an error message
 _PRUNING_TIME = 600.0  # seconds that pruning may take after a backup
+_DEPTH = 4  # finds a cluster's folder of up to three names; the default has two
+_MAX_LISTED = 10
 
 
 class Operations(msgspec.Struct, frozen=True):
@@ -303,7 +305,7 @@ class Operations(msgspec.Struct, frozen=True):
     def describe_empty(self, cluster_name: str = "") -> str:
         """Return the message for a cluster's folder that has no backup."""
         folder = resolve_folder(self.folder, cluster_name)
-        return folders.describe_empty(self.require_remote(), folder)
+        return _describe_empty(self.require_remote(), folder)
 
     def archive(self, cluster_name: str = "", secondary_only: bool = False) -> archive.Archive:
         """Return a cluster's change archive.
@@ -545,3 +547,25 @@ def select(listing: Listing, wanted: str, *, sound: bool = True) -> Manifest:
         return choice.choose(RecoveryPoints(listing), choice.Named(wanted, sound)).base
     except LookupError as error:
         raise BackupError(str(error)) from error
+
+
+def _describe_empty(remote: rclone.Remote, folder: str) -> str:
+    """Return the message for a folder without backups. Similar folders are named first."""
+    message = f"there is no backup in the folder {folder} of {remote.location}"
+    others = sorted(
+        _find_clusters(remote) - {folder},
+        key=lambda name: (-difflib.SequenceMatcher(None, folder, name).ratio(), name),
+    )
+    if not others:
+        return f"{message}. Check cluster-name, and that any share is mounted"
+    names = ", ".join(untrusted.printable(name, 120) for name in others[:_MAX_LISTED])
+    more = f" and {len(others) - _MAX_LISTED} more" if len(others) > _MAX_LISTED else ""
+    return f"{message}. To read another folder, give cluster-name as one of {names}{more}"
+
+
+def _find_clusters(remote: rclone.Remote) -> set[str]:
+    suffix = f"/{listing.SNAPSHOTS}"
+    with contextlib.suppress(RemoteError):  # The credentials may allow only one folder.
+        found = remote.list_folders(_DEPTH, skipped=archive.FOLDER)
+        return {name.removesuffix(suffix) for name in found if name.endswith(suffix)}
+    return set()

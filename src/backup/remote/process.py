@@ -13,7 +13,7 @@ import selectors
 import time
 from typing import TYPE_CHECKING, Any
 
-from backup.remote import cloud_roles, config_text, defaults, encryption, error_map
+from backup.remote import cloud_roles, config_text, encryption, error_map
 from backup.remote.error_map import RemoteError
 from backup.remote.settings import RemoteSettings
 from machine import processes
@@ -21,7 +21,9 @@ from machine import processes
 if TYPE_CHECKING:
     import pathlib
     import subprocess
-    from collections.abc import Callable, Generator
+    from collections.abc import Callable, Generator, Mapping
+
+    from backup.remote.config_text import Sections
 
 REQUEST_TIMEOUT = 90.0  # seconds for a request of at most a few kilobytes
 STALL_TIMEOUT = 300.0  # seconds without progress after which a transfer is aborted
@@ -47,6 +49,19 @@ _SMALL_BUFFERS = {
     "RCLONE_DROPBOX_CHUNK_SIZE": "8Mi",
     "RCLONE_GOOGLEPHOTOS_BATCH_SIZE": "1",
 }
+_DEFAULTS = {
+    # After an upload, rclone sends `HEAD ?versionId=`. Cloudflare R2 responds with 501, and a
+    # versioned bucket with 403 unless its policy grants s3:GetObjectVersion. The charm needs no
+    # such check: it compares sizes in the listing, and verifies the SHA-256 of what it reads.
+    # Before an upload, rclone tries to create the bucket, and fails if that is denied. `Remote`
+    # lets it do so only once the bucket has turned out to be missing.
+    # To store the MD5 of a large file, rclone would read and encrypt it twice.
+    "s3": {"no_head": "true", "no_check_bucket": "true", "disable_checksum": "true"},
+    # rclone detects the server's shell and hash commands, then tries to save them to its
+    # configuration. Ours is a file in memory, so each save fails after seconds of retries.
+    "sftp": {"shell_type": "none", "disable_hashcheck": "true"},
+}
+_GOOGLE = ("google cloud storage", "googlecloudstorage", "gcs")
 
 
 class Process:
@@ -222,7 +237,7 @@ class Process:
         if arguments != ["version"]:
             self._check_token_destination()
         with contextlib.ExitStack() as stack:
-            sections = defaults.with_defaults(settings.sections, settings.environment)
+            sections = with_defaults(settings.sections, settings.environment)
             if key:
                 is_s3 = settings.store_options.get("type") == "s3"
                 added = encryption.crypt_sections(settings.path, self._obscure(key), is_s3=is_s3)
@@ -379,3 +394,25 @@ def memory_file(name: str, content: bytes) -> Generator[int]:
         yield descriptor
     finally:
         os.close(descriptor)
+
+
+def with_defaults(sections: Sections, variables: tuple[tuple[str, str], ...] = ()) -> Sections:
+    """Return an rclone configuration with the charm's defaults and `cloud_roles` applied.
+
+    The defaults are added to the configuration each time rclone starts, except where the operator
+    has set the option. Environment variables would be simpler, but they would override the
+    operator's configuration.
+
+    `variables` is `RemoteSettings.environment`.
+    """
+    return {name: _complete(options, dict(variables)) for name, options in sections.items()}
+
+
+def _complete(options: Mapping[str, str], variables: Mapping[str, str]) -> dict[str, str]:
+    defaults = _DEFAULTS.get(options.get("type", ""), {})
+    if options.get("type") in _GOOGLE and not any(map(options.get, ("object_acl", "bucket_acl"))):
+        # rclone would set an ACL on each object, which a bucket with uniform access rejects.
+        defaults = {"bucket_policy_only": "true"}
+    changes = cloud_roles.translate(options, variables)
+    merged = {**defaults, **options, **changes}
+    return {name: value for name, value in merged.items() if changes.get(name) != ""}

@@ -19,9 +19,10 @@ import records
 from backup.catalog.signing import Keys
 from backup.remote import error_map
 from backup.remote.error_map import RemoteError
-from backup.standby import documents, renewal
+from backup.standby import documents
 from machine import state_file
 from machine.state_file import StateFile
+from values.durations import DAY
 
 if TYPE_CHECKING:
     from backup.remote import rclone
@@ -105,7 +106,7 @@ def upload(folder: rclone.Remote, update: Update) -> None:
     if supersedes(update, stored):
         folder.put_bytes(_OBJECT, update.to_bytes())
     elif stored and stored.sequence == update.sequence:
-        renewal.renew(folder.child(documents.FOLDER), FILE, update.to_bytes())
+        renew(folder.child(documents.FOLDER), FILE, update.to_bytes())
 
 
 def supersedes(new: Update, old: Update | None) -> bool:
@@ -147,3 +148,15 @@ def decrypt(secret: str, data: bytes) -> bytes | None:
 def _derive(secret: str) -> bytes:
     """Return a key that is used only for updates. This is HKDF-Extract (RFC 5869)."""
     return hmac.digest(_HEADER, secret.encode(), "sha256")
+
+
+def renew(folder: rclone.Remote, name: str, data: bytes) -> None:
+    """Write an existing object again if it is over a day old, unless the store forbids that.
+
+    Raises:
+        RemoteError: the remote fails.
+    """
+    entry = folder.find(name)
+    if entry and time.time() - entry.modified > DAY:
+        with error_map.ignore_protected():
+            folder.put_bytes(name, data)

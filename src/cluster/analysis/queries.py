@@ -9,8 +9,8 @@ from msgspec import structs
 
 from cluster.analysis import absence
 from cluster.analysis.absence import Absence
-from cluster.model import confirmation, steps
 from cluster.model import generation as generation_model
+from cluster.model import steps
 from cluster.model.generation import Generation, InitialMember
 from cluster.model.mode import Stage
 from cluster.model.takeover_record import TakeoverPhase
@@ -19,7 +19,7 @@ from cluster.model.view import Disk, DiskFacts, KnownVoters, Member, Policy, Ser
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-DISK_READ_RATE = confirmation.DISK_READ_RATE
+DISK_READ_RATE = generation_model.DISK_READ_RATE
 
 TRANSFER_RATE = 1e6
 """Bytes per second at which a database reaches a new member over a slow network."""
@@ -414,17 +414,19 @@ def is_ready_for(disk: Disk, record: Generation) -> bool:
 
 def confirm_timer_key(generation: Generation) -> str:
     """Return the key of the timer that runs until the leader confirms a new cluster as healthy."""
-    return confirmation.timer_key(generation)
+    return generation_model.confirmation_timer_key(generation)
 
 
 def confirm_timeout(generation: Generation, policy: Policy) -> float:
     """Return the seconds that a newly started or restored cluster may take to become healthy."""
-    return confirmation.timeout(generation, policy.confirm_deadline)
+    return generation_model.confirmation_timeout(generation, policy.confirm_deadline)
 
 
 def is_confirm_overdue(view: View) -> bool:
     """Return whether a new cluster is still not confirmed as healthy after `confirm_timeout`."""
-    return confirmation.is_overdue(view.generation, view.policy.confirm_deadline, view.elapsed)
+    return generation_model.is_confirmation_overdue(
+        view.generation, view.policy.confirm_deadline, view.elapsed
+    )
 
 
 def has_moved(member: Member, unit: Unit) -> bool:

@@ -8,7 +8,7 @@ These calls and settings of etcd can do that:
 - `CompactHashCheck` makes a member run HashKV if it has restarted since a compaction, or has not
   finished it. It is off, and so is the periodic check, `corrupt-check-time`.
 - A watch that starts in the past loads all later changes under a lock that writes need. The
-  archiver measures them first (`keeper.archiver.backlog`).
+  archiver measures them first (`keeper.archiver.process`).
 - A `Range` over many keys counts them under a lock that writes need. The charm sends one only
   under NOSPACE, or for an action that reads those keys.
 

@@ -21,13 +21,19 @@ import enum
 import functools
 import re
 from collections.abc import Mapping
-from typing import Any, ClassVar, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar, TypeVar
 
 import msgspec
 from msgspec import structs
 
 import records
 from cluster.model.takeover_record import Takeover
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+DISK_READ_RATE = 20e6
+"""Bytes per second that etcd reads from a slow disk. It reads the whole database at start-up."""
 
 
 class Source(enum.Enum):
@@ -318,3 +324,25 @@ def unit_name(member: str) -> str:
     """Return the unit name of an etcd member: `my-etcd/0` for `my-etcd-0`."""
     application, _, number = member.rpartition("-")
     return f"{application}/{number}"
+
+
+def confirmation_timer_key(generation: Generation) -> str:
+    """Return the key of the timer that runs until the leader confirms a new cluster as healthy."""
+    return f"confirm:{generation.number}"
+
+
+def confirmation_timeout(generation: Generation, deadline: float) -> float:
+    """Return `deadline` plus the time to read the generation's database, in seconds."""
+    return deadline + generation.detail.size / DISK_READ_RATE
+
+
+def is_confirmation_overdue(
+    generation: Generation | None, deadline: float, elapsed: Callable[[str], float]
+) -> bool:
+    """Return whether the generation is still unconfirmed after its timeout.
+
+    `elapsed` returns the seconds for which the timer with a given key has run.
+    """
+    if generation is None or generation.confirmed:
+        return False
+    return elapsed(confirmation_timer_key(generation)) > confirmation_timeout(generation, deadline)

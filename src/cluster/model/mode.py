@@ -164,7 +164,7 @@ def derive(
 
     `reported` has each unit's `Unit.replaced_by`. `wanted` is the stage that the options ask for.
     It counts only while nothing is stored, so no option can change a role after that.
-    `overdue` is the result of `confirmation.is_overdue`. `migrating` is whether the external CA is
+    `overdue` is the result of `is_confirmation_overdue`. `migrating` is whether the external CA is
     changing. The planner does not observe that, so none of its rules may depend on it.
     `defragmenting` comes from etcd rather than from Juju, so only the planner's view has it.
     """

@@ -13,7 +13,8 @@ from typing import TYPE_CHECKING, ClassVar, NamedTuple
 import msgspec
 
 import records
-from cluster.model import confirmation, versions
+from cluster.model import generation as model_generation
+from cluster.model import versions
 from cluster.model.mode import Mode, Stage, derive
 from cluster.model.overlap import Overlap
 from cluster.model.role_record import RoleRecord
@@ -508,7 +509,7 @@ class Releases(msgspec.Struct, frozen=True):
             selected the distribution's package.
         packaged: `offered` is the distribution's package.
         marked_removed: IDs of the members that this unit's database also lists as removed. Read
-            only on etcd 3.5; see `cluster.upgrade.removal_marks`.
+            only on etcd 3.5; see `cluster.upgrade.preflight`.
     """
 
     active: str = ""
@@ -609,7 +610,7 @@ class View(msgspec.Struct, frozen=True, dict=True):
             rotations=self.rotations,
             units=self.units,
             lock=self.restart_lock,
-            overdue=confirmation.is_overdue(
+            overdue=model_generation.is_confirmation_overdue(
                 self.generation, self.policy.confirm_deadline, self.elapsed
             ),
             defragmenting=any(member.defragmenting for member in self.etcd.members or ()),

@@ -115,7 +115,7 @@ def restart(view: View) -> Steps | None:
 
 
 def replace_marked_member(view: View) -> Steps | None:
-    """Remove this unit's member if an upgrade requires that; see `cluster.upgrade.removal_marks`.
+    """Remove this unit's member if an upgrade requires that; see `cluster.upgrade.preflight`.
 
     The unit then rejoins as a learner. The restart lock makes marked members go one at a time.
     """

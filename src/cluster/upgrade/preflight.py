@@ -19,10 +19,11 @@ from cluster.model import upgrade_record, versions
 from cluster.model.declaration import Flag
 from cluster.model.mode import RESTORES, Operation
 from cluster.model.view import Member, Unit, View
-from cluster.upgrade import removal_marks
 
 FIRST_DOWNGRADABLE = (3, 6)
 """The first minor version that can convert its data for the previous one."""
+MARKS_OBEYED_SINCE = (3, 6)
+"""The first minor version that takes its members from the database."""
 
 
 class UpgradeCheck(msgspec.Struct, frozen=True):
@@ -81,8 +82,8 @@ def run_checks(view: View) -> tuple[UpgradeCheck, ...]:
 
 
 def _check_marks(view: View) -> tuple[UpgradeCheck, ...]:
-    """Return a result if the route needs members to be replaced; see `removal_marks`."""
-    marked = removal_marks.marked_members(view, (route(view) or ("",))[-1])
+    """Return a result if the route needs members to be replaced; see `marked_members`."""
+    marked = marked_members(view, (route(view) or ("",))[-1])
     if not marked:
         return ()
     name = "no member is marked as removed"
@@ -228,3 +229,19 @@ def all_healthy(view: View) -> bool:
 def runs_reported_release(member: Member, unit: Unit) -> bool:
     """Return whether the member's version matches its unit's release, if the unit reports one."""
     return not unit.release or versions.parse(member.version) == versions.parse(unit.release)
+
+
+def marked_members(view: View, release: str) -> list[Member]:
+    """Return the members that must be replaced before any unit runs `release`.
+
+    An upgrade from 3.4 can leave such a mark; see `etcd.release.stored_members`. etcd 3.5 ignores
+    the mark, and no request deletes it. So before the dry run for 3.6, each marked member leaves
+    the cluster and joins again under a new ID. The mark is then true, whichever databases hold it.
+
+    This must not be done later in the upgrade. A member on 3.6 ignores the removal of a marked
+    member, so its member list would differ from the others'.
+    """
+    if versions.minor_of(release) < MARKS_OBEYED_SINCE:
+        return []
+    marked = {member_id for unit in view.units for member_id in unit.marked_removed}
+    return [member for member in view.etcd.members or () if member.id in marked]

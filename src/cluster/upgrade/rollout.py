@@ -24,7 +24,7 @@ from cluster.model.advisory import Advisory, Topic
 from cluster.model.steps import Steps
 from cluster.model.upgrade_record import Upgrade
 from cluster.model.view import Service, Unit, View
-from cluster.upgrade import preflight, removal_marks
+from cluster.upgrade import preflight
 
 Phase = upgrade_record.UpgradePhase
 SETTLE_TIME = 10.0
@@ -103,7 +103,7 @@ def needs_restart(view: View, unit: Unit) -> bool:
 
 
 def needs_new_member(view: View, unit: Unit) -> bool:
-    """Return whether the unit should now replace its member; see `removal_marks`.
+    """Return whether the unit should now replace its member; see `preflight.marked_members`.
 
     This is false until every unit has a member, including the unit that was replaced last.
     """
@@ -111,7 +111,7 @@ def needs_new_member(view: View, unit: Unit) -> bool:
     if record is None or record.phase is not Phase.CHECKING or record.paused:
         return False
     return (
-        queries.member_of(view, unit) in removal_marks.marked_members(view, record.to)
+        queries.member_of(view, unit) in preflight.marked_members(view, record.to)
         and len(queries.voters(view)) >= max(len(view.units), 2)
         and unit.joins < view.policy.join_limit
         and not preflight.conflicting_change(view)
@@ -368,7 +368,7 @@ def _next_after_preparation(view: View, record: Upgrade, units: list[Unit]) -> t
         view, newcomers=checks
     )
     late = [u.name for u in units if u.checked_upgrade != record.number and u.release != record.to]
-    late = [member.name for member in removal_marks.marked_members(view, record.to)] or late
+    late = [member.name for member in preflight.marked_members(view, record.to)] or late
     if checks and healthy and not late:
         return (Phase.DOWNGRADING_STORAGE if record.is_downgrade else Phase.ROLLING), ""
     if not checks and healthy and _is_storage_downgraded(view, record):
@@ -421,7 +421,7 @@ def dry_run(view: View) -> Steps | None:
     own = queries.own_unit(view)
     if not _needs_dry_run(record, own) or _failed_on(record, own) or view.etcd.local_id is None:
         return None
-    return None if removal_marks.marked_members(view, record.to) else (steps.DryRun(record),)
+    return None if preflight.marked_members(view, record.to) else (steps.DryRun(record),)
 
 
 def switch_back(view: View) -> Steps | None:
@@ -478,7 +478,7 @@ def describe_progress(view: View) -> str:
     to += f" (then {upgrade_record.version_of(record.goal)})" if record.goal else ""
     paused = ", paused until you run resume-upgrade" if record.paused else ""
     if record.phase is Phase.CHECKING:
-        if marked := [m.name for m in removal_marks.marked_members(view, record.to)]:
+        if marked := [m.name for m in preflight.marked_members(view, record.to)]:
             return f"Replacing {wording.join_names(marked)}, which etcd {to} would reject{paused}"
         done = sum(u.checked_upgrade == record.number for u in units)
         return f"Testing etcd {to} on copies of the data: {done} of {len(units)} units done"

@@ -2,25 +2,44 @@
 
 from __future__ import annotations
 
+import contextlib
 import re
 from collections.abc import Mapping
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+import background
 import errors
+from backup.pitr import choice
 from backup.restore import firewall
+from cluster.analysis import data_gate, wording
+from cluster.model.generation import member_name
 from cluster.model.view import DiskFacts
+from cluster.rules import outdated_record
 from commands.framework import registry
 from commands.framework.action_base import ActionError, ActionHost
-from commands.recovery import follow_disks, newer_backups, recover_preview
+from commands.recovery import recover_preview
 from hook.context.unit import Node
+from hook.reconcile import served_data
 from values import juju_run
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from backup.pitr.recovery_points import RecoveryPoints
+    from cluster.model.view import Unit
 
 _QUICK_QUORUM_CHECK = 1.0  # seconds
 _HAS_QUORUM = "The cluster has quorum, so there is nothing to recover"
 _BACKUPS_UNKNOWN = "The backups cannot be read now, so the charm cannot tell if they are newer"
 _PREVIEW_RESTORE = "restore time=latest dry-run=true"
+_LISTING_TIMEOUT = 20.0  # seconds; a recovery must not depend on the remote
+_EFFECT = (
+    "Members that run on that data are not restarted, and nothing is deleted. The charm then "
+    "applies the options and relations that Juju has now, and removes members whose units Juju "
+    "does not list"
+)
 
 
 class _Survivors(msgspec.Struct, frozen=True):
@@ -46,8 +65,8 @@ def _recover(host: ActionHost, unit: str, confirm: bool) -> dict[str, Any]:
     """Describe a recovery from quorum loss or, with `confirm`, start it."""
     host.require_leader()
     node = host.node
-    if follow_disks.is_needed(node):
-        return follow_disks.run(host, unit, confirm=confirm)
+    if _must_follow_disks(node):
+        return _follow_disks(host, unit, confirm=confirm)
     # A quick check is enough with `confirm`: the planner checks again, and allows for an election.
     _check_no_quorum(node, quick=confirm)
 
@@ -144,7 +163,7 @@ def _check_loses_least(host: ActionHost, chosen: str, disk: DiskFacts) -> None:
 
     A remote that cannot be read stops nothing, because it may be lost with the other members.
     """
-    reach = newer_backups.find_revision(host) or 0
+    reach = _find_newer_backup(host) or 0
     if reach > disk.revision:
         raise ActionError(f"Nothing was changed. {_describe_newer(host, chosen, disk, reach)}")
     if damage := recover_preview.damage_warning(host.node, chosen, disk):
@@ -186,7 +205,7 @@ def _preview(host: ActionHost, chosen: str, disk: DiskFacts, loss: str) -> dict[
     node = host.node
     members, advice = recover_preview.check_other_members(node, chosen)
     command = juju_run.command(node.unit, f"recover unit={chosen} confirm=true")
-    reach = newer_backups.find_revision(host)
+    reach = _find_newer_backup(host)
     backups = _BACKUPS_UNKNOWN if reach is None else ""
     if reach and reach > disk.revision:
         backups = _describe_newer(host, chosen, disk, reach)
@@ -221,3 +240,76 @@ def _check_no_quorum(node: Node, *, quick: bool) -> None:
     except errors.EtcdError:
         return
     raise ActionError(_HAS_QUORUM)
+
+
+def _find_newer_backup(host: ActionHost) -> int | None:
+    """Return the revision that the backups reach, 0 without any, or None if that is unknown.
+
+    That happens when the survivor was down or cut off before the other members were lost.
+    """
+    found: list[RecoveryPoints] = []
+    with contextlib.suppress(errors.Error):
+        backups = host.charm.build_backups(host.node)
+        if backups.refusal:
+            return 0
+        operations = backups.build_operations()
+        task = background.Task("list-backups")
+        task.start(lambda: found.append(operations.recovery_points()))
+        task.wait(_LISTING_TIMEOUT)
+    if not found:
+        return None
+    plan = choice.find(found[0], choice.Newest(signed=True))
+    return plan.revision if plan else 0
+
+
+# What `recover` does while Juju's generation record is older than the units' disks.
+
+
+def _must_follow_disks(node: Node) -> bool:
+    """Return whether the record is outdated, even if no hook has noticed that yet."""
+    served_data.update_report(node)
+    if node.state.me != node.state.me_at_start:
+        node.peers.publish(node.state.me)
+    return bool(data_gate.units_ahead(node.peers.generation(), node.peers.units()))
+
+
+def _follow_disks(host: ActionHost, unit: str, *, confirm: bool) -> dict[str, Any]:
+    """Describe the change of the record or, with `confirm`, make it."""
+    node = host.node
+    command = juju_run.command(host.application, "recover")
+    if unit:
+        raise ActionError(
+            "Juju's records are older than etcd's data, so no unit can be chosen yet. Nothing was "
+            f"changed. Run `{command}` without unit"
+        )
+    before = node.peers.generation()
+    units = node.peers.units()
+    if not confirm:
+        message = _describe_disks(outdated_record.build_record(before, units).token, units)
+        disks = {
+            member_name(name): f"generation {ahead.number}" if ahead.token else "no data"
+            for name, ahead in data_gate.units_ahead(before, units).items()
+        }
+        return {"disks": disks, "message": message, "run": f"{command} confirm=true"}
+    host.charm.reconcile(node, recover=node.unit)
+    if node.peers.generation() == before:
+        raise ActionError(
+            "Juju's records were not updated. See juju status for the cause, then try again"
+        )
+    return {"message": "Juju's records now name the newest data. Follow the rest in juju status"}
+
+
+def _describe_disks(token: str, units: Sequence[Unit]) -> str:
+    """Return the preview of a record that names the data with this token."""
+    holders = [u.name for u in outdated_record.find_holders(token, units)]
+    outcome = "No unit reports any data, so you will have to restore a backup afterwards"
+    if holders:
+        names = wording.join_names(holders)
+        outcome = f"This records the data on {names} as current. {_EFFECT}"
+    message = f"Juju's records are older than the units' disks. {outcome}"
+    if silent := [u.name for u in units if not u.ahead]:
+        return (
+            f"No newer data was reported by {wording.join_names(silent)}. If a machine or its "
+            f"Juju agent is down, bring it back first. {message}"
+        )
+    return message

@@ -25,7 +25,7 @@ from cluster.model.repair import Repair
 from etcd.client import auth
 from etcd.offline import trust_check
 from etcd.server import service
-from hook.access import operator_users, passwords, record, requests, unrecorded
+from hook.access import operator_users, record, requests, unrecorded
 from hook.backups.manager import AUTH_KEY, BackupProblem
 from hook.certificates import operator_clients
 from hook.context import client_endpoints, repair_log
@@ -171,11 +171,11 @@ class _Reconcile:
     def _password_fingerprints(self, clients: Sequence[OperatorClient]) -> dict[str, str]:
         needed = {client.user for client in clients if client.gateway}
         if needed:
-            known = passwords.read_passwords(self._node.peers)
+            known = record.read_passwords(self._node.peers)
             self._passwords = {user: known[user] for user in needed & known.keys()}
         token = self._node.state.me.token or ""
         fingerprints = {
-            user: passwords.fingerprint(self._passwords.get(user, ""), token)
+            user: record.fingerprint_passwords(self._passwords.get(user, ""), token)
             for user in (DB_USER, *(client.user for client in clients))
         }
         # If a user's password is missing from the Juju secret, keep its recorded fingerprint, so
@@ -268,10 +268,10 @@ class _Reconcile:
     def _forget_passwords(self) -> None:
         """Delete the stored passwords that no renewal would keep."""
         needed = operator_users.renewable_gateway_users(self._node)
-        known = passwords.read_passwords(self._node.peers)
+        known = record.read_passwords(self._node.peers)
         if known.keys() - needed:
             kept = {user: known[user] for user in known.keys() & needed}
-            passwords.write_passwords(self._node.peers, kept)
+            record.write_passwords(self._node.peers, kept)
 
     def _publish(self, plan: AccessPlan) -> None:
         """Publish the answers and rejections on every relation, and store the new record."""

@@ -15,7 +15,7 @@ from cluster.access import accounts
 from cluster.access.model import DB_USER, ROOT, AccessView, AuthStore, OperatorClient
 from cluster.model import versions
 from etcd.client import auth
-from hook.access import passwords, record, unrecorded
+from hook.access import record, unrecorded
 from hook.certificates import operator_clients
 from relations.peer.schema import PeerError
 from tls.client_archive import BundleError
@@ -126,7 +126,7 @@ def finish_enabling(node: Node, *, db_related: bool) -> None:
             changes += accounts.plan_enable(store)
             # etcd rejects a change that the leader has made meanwhile.
             with contextlib.suppress(errors.RefusedError):
-                auth.apply_changes(client, changes, passwords.read_passwords(node.peers))
+                auth.apply_changes(client, changes, record.read_passwords(node.peers))
 
 
 def issue(
@@ -178,7 +178,7 @@ def issue(
             f"etcd already has a user {name!r}. The charm did not create that user, and so will "
             "not change it. No certificate was issued. Choose another common-name"
         )
-    known = passwords.read_passwords(node.peers) if access.gateway else {}
+    known = record.read_passwords(node.peers) if access.gateway else {}
     kept = known.get(name, "") if name in renewable_gateway_users(node) else ""
     password = kept or auth.new_password() if access.gateway else ""
     client = OperatorClient(name, time.time(), *access)
@@ -205,7 +205,7 @@ def issue(
         inherited_ca=inherited_ca,
     )
     if access.gateway:
-        passwords.write_passwords(node.peers, known | {name: password})
+        record.write_passwords(node.peers, known | {name: password})
     if node.peers.is_leader():
         node.schedule_reconcile_exactly(0)  # Juju sends the leader no event for its own write.
     allowed = describe_access(node, client, store, stored)

@@ -6,6 +6,8 @@ of trusted client certificates that its etcd has loaded.
 
 from __future__ import annotations
 
+import hashlib
+import json
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -15,10 +17,14 @@ from etcd.server import service
 from relations.peer.schema import PeerError
 
 if TYPE_CHECKING:
+    from collections.abc import Mapping
+
     from hook.context.unit import Node, PreparedNode
     from relations.peer.relation import Peers
 
 _LOADED = "client-trust"  # key in a unit's extras
+PASSWORDS_SECRET = "client-passwords"  # noqa: S105 - the label
+_PASSWORDS_KEY = "passwords"
 
 
 def read_record(peers: Peers) -> AccessRecord:
@@ -64,3 +70,30 @@ def _reported(node: Node, unit: str) -> int:
         return int(node.peers.extras(unit).get(_LOADED, "0"))
     except (PeerError, ValueError):
         return 0
+
+
+# The passwords of JSON gateway clients are kept in a Juju secret. etcd stores only hashes, and the
+# charm needs the passwords to create the users again after a restore.
+
+
+def read_passwords(peers: Peers) -> dict[str, str]:
+    """Return the passwords by user.
+
+    Raises:
+        PeerError: Juju does not provide the secret now.
+    """
+    return json.loads((peers.secret(PASSWORDS_SECRET) or {}).get(_PASSWORDS_KEY, "{}"))
+
+
+def write_passwords(peers: Peers, passwords: Mapping[str, str]) -> None:
+    """Replace all passwords. Only the leader may do so."""
+    peers.set_secret(PASSWORDS_SECRET, {_PASSWORDS_KEY: json.dumps(passwords, sort_keys=True)})
+
+
+def fingerprint_passwords(password: str, generation_token: str) -> str:
+    """Return a value that changes whenever a user's password must be set again.
+
+    The value also changes with every restore, which may bring back an earlier password. It is safe
+    to publish, because the passwords are random and too long to guess.
+    """
+    return hashlib.sha256(f"{generation_token}:{password}".encode()).hexdigest()[:16]

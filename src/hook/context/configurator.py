@@ -2,22 +2,25 @@
 
 from __future__ import annotations
 
+import contextlib
 import logging
 import urllib.parse
 from typing import TYPE_CHECKING
 
+import errors
 from cluster.model.view import Service
+from etcd.datadir import inspection
 from etcd.release import install
-from etcd.server import bind_check, known_settings, service
+from etcd.server import bind_check, config_check, known_settings, service
 from etcd.server import config as etcd_config
 from etcd.server.config import InitialClusterState
-from hook.context import config_validation
 from machine import files, state_file
 from machine.state_file import StateFile
 
 if TYPE_CHECKING:
     import pathlib
 
+    from etcd.datadir.root import DataRoot
     from hook.context.unit import Node
 
 log = logging.getLogger(__name__)
@@ -30,6 +33,14 @@ FINGERPRINT_FILE = StateFile(
     default="",
     folder_mode=0o755,
 )
+VALIDATED_FILE = StateFile(
+    files.MEMORY / "tried",
+    state_file.TEXT,
+    about="The digests of the latest configurations with which etcd could start.",
+    if_lost="A configuration is tested again.",
+    default="",
+)
+_CACHE_SIZE = 4  # digests to keep
 
 
 class EtcdConfigurator:
@@ -62,7 +73,7 @@ class EtcdConfigurator:
         self._validate(config)
         changed = etcd_config.ensure_config(config)
         FINGERPRINT_FILE.write(self._node.settings.fingerprint)
-        config_validation.record_valid(config)
+        record_valid(config)
         return changed
 
     def refresh(self) -> None:
@@ -95,7 +106,7 @@ class EtcdConfigurator:
         return self._build(program=program)
 
     def _validate(self, config: etcd_config.EtcdConfig) -> None:
-        config_validation.validate_config(
+        validate_config(
             config, self._node.root, usual=self._node.settings.has_default_etcd_options
         )
 
@@ -152,3 +163,54 @@ class EtcdConfigurator:
             extra_entries=extra,
             **wanted.etcd_values(),
         )
+
+
+def validate_config(config: etcd_config.EtcdConfig, root: DataRoot, *, usual: bool) -> None:
+    """Test-start etcd with a configuration, unless it is known to work.
+
+    The test start gets a temporary folder in `root`. If the options have their default values
+    (`usual`), etcd's first start needs no check.
+
+    Raises:
+        errors.EtcdError: the check could not run.
+        errors.OptionsError: etcd cannot use the configuration.
+    """
+    if problem := etcd_config.unsupported_reason(config):
+        raise errors.OptionsError(problem)
+    if etcd_config.matches_file(config) or (usual and not etcd_config.CONFIG.exists()):
+        return
+    if problem := _quota_problem(config):
+        raise errors.OptionsError(problem)
+    if etcd_config.digest(config) in VALIDATED_FILE.read().split():
+        return
+
+    # The test start runs as the etcd user, which must be able to enter the data root. Installing
+    # or updating the distribution's package resets the owner and mode of that directory.
+    with contextlib.suppress(OSError):  # the test start reports a directory that it cannot use
+        root.path.mkdir(parents=True, exist_ok=True)
+        root.reclaim_ownership()
+    if problem := config_check.find_problem(config, root.path / "trial"):
+        raise errors.OptionsError(problem)
+
+
+def _quota_problem(config: etcd_config.EtcdConfig) -> str:
+    """Return why the database quota cannot be lowered to the value in `config`, or "" if it can.
+
+    If one member's database exceeds its quota, the whole cluster rejects writes. A quota that is
+    not being lowered is accepted even if the database is already full, because it makes nothing
+    worse.
+    """
+    size = inspection.database_size(config.data_dir)
+    if size < config.quota_bytes or etcd_config.quota() <= config.quota_bytes:
+        return ""
+    return (
+        f"the database already has {size} bytes, which reaches the new quota, so etcd would "
+        "reject all writes until the database is compacted and defragmented"
+    )
+
+
+def record_valid(config: etcd_config.EtcdConfig) -> None:
+    """Record that etcd starts with a configuration, so that it is not checked again."""
+    digest = etcd_config.digest(config)
+    known = [each for each in VALIDATED_FILE.read().split() if each != digest]
+    VALIDATED_FILE.write("\n".join([*known[1 - _CACHE_SIZE :], digest]))

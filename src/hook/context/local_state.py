@@ -84,6 +84,15 @@ _MOUNTED = StateFile(
     strict=True,
     untrusted=True,
 )
+HUNG_RESTARTS_FILE = StateFile(
+    files.MEMORY / "hung-restarts.json",
+    state_file.json_value(list[float]),
+    about="The monotonic times at which a hung etcd was restarted.",
+    if_lost="The restarts are counted from zero.",
+    default=list[float](),
+    folder_mode=0o755,
+)
+_HUNG_WINDOW = 3600.0  # seconds for which a restart counts
 
 
 class LocalState:
@@ -239,3 +248,17 @@ def _boot_time() -> float:
 def _recent_joins() -> list[float]:
     now = time.time()  # Times in the future came from a wrong clock, and are dropped.
     return [at for at in JOINS_FILE.read() if now - join_limits.WINDOW < at <= now]
+
+
+def count_hung_restarts() -> int:
+    """Return the number of restarts within the last hour."""
+    return len(_recent_hung_restarts())
+
+
+def record_hung_restart() -> None:
+    """Count one more restart."""
+    HUNG_RESTARTS_FILE.write([*_recent_hung_restarts(), time.monotonic()])
+
+
+def _recent_hung_restarts() -> list[float]:
+    return [at for at in HUNG_RESTARTS_FILE.read() if 0 <= time.monotonic() - at < _HUNG_WINDOW]

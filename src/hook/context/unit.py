@@ -17,10 +17,11 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 import ops
+from msgspec import structs
 
 import errors
 from cluster.analysis import identity
-from cluster.model import confirmation, generation
+from cluster.model import generation
 from cluster.model.mode import Mode, derive
 from cluster.modes import table
 from etcd.admin.checked_client import CheckedClient, LocalMember
@@ -35,10 +36,9 @@ if TYPE_CHECKING:
     from collections.abc import Generator
 
     from cluster.model.takeover_record import Takeover
-    from cluster.model.view import Disk, Etcd, Member
+    from cluster.model.view import Disk, Etcd, Member, Unit
     from etcd.client.api import Client
     from etcd.datadir.root import DataRoot
-    from hook.context.hook_state import HookState
     from hook.context.settings import Raw, Settings
     from relations.peer import network
     from relations.peer.relation import Peers
@@ -49,6 +49,27 @@ CERTIFICATES = ("peer", "server", "client", etcd_config.GATEWAY)
 _REPORT_CA_OF = ("peer", "server", "client")
 """The certificates whose CA's dates are reported. The other certificates share these CAs."""
 MAX_RECONCILE_DELAY = 60  # seconds
+
+
+class HookState:
+    """What the planner's steps and a rejection of options change. It lasts for one hook.
+
+    Attributes:
+        me: this unit's record for the peer databag. Steps change it, and the loop publishes it.
+        settings: the options in effect. They revert if etcd rejects new ones.
+        root: the data root. It changes when the data moves to attached storage.
+        me_at_start: `me` as the other units see it. Juju commits changes only when the hook ends.
+    """
+
+    def __init__(self, me: Unit, settings: Settings, root: DataRoot):
+        self.me = me
+        self.settings = settings
+        self.root = root
+        self.me_at_start = me
+
+    def update_me(self, **changes: Any) -> None:
+        """Change fields of `me`, this unit's record for the peer databag."""
+        self.me = structs.replace(self.me, **changes)
 
 
 class Observation(NamedTuple):
@@ -145,7 +166,9 @@ class Node(msgspec.Struct, frozen=True, dict=True):
             rotations=peers.rotations(),
             units=units,
             lock=peers.restart_lock(),
-            overdue=confirmation.is_overdue(record, policy.confirm_deadline, self._elapsed),
+            overdue=generation.is_confirmation_overdue(
+                record, policy.confirm_deadline, self._elapsed
+            ),
             migrating=any(not ca.trusted or ca.unused_since for ca in cas),
             reported=[unit.replaced_by for unit in units],
             wanted=policy.wanted_stage,

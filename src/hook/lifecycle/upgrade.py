@@ -14,7 +14,7 @@ from backup import create
 from cluster.analysis import queries
 from cluster.model import steps, upgrade_record, versions
 from cluster.model.view import Failure, Member
-from cluster.upgrade import removal_marks
+from cluster.upgrade import preflight
 from cluster.upgrade.preflight import UpgradeCheck
 from etcd.client import snapshot_pace
 from etcd.client.api import Client
@@ -23,7 +23,7 @@ from etcd.offline import snapshot
 from etcd.release import dry_run, staging, stored_members, v2_store
 from etcd.server import config as etcd_config
 from etcd.server import known_settings, service
-from hook.context import config_validation, configurator
+from hook.context import configurator
 from hook.context.configurator import EtcdConfigurator
 from hook.lifecycle import installed_releases
 from machine import files, writeback
@@ -169,14 +169,16 @@ def _run_checks(node: Node, record: Upgrade) -> str:
             "correct the list, first attach the newest patch release of etcd "
             f"{versions.dotted(running[:2])}"
         )
-    if running[:2] < removal_marks.OBEYED_SINCE <= to[:2] and stored_members.marked_removed(saved):
+    if running[:2] < preflight.MARKS_OBEYED_SINCE <= to[:2] and stored_members.marked_removed(
+        saved
+    ):
         return "the database marks a member as removed. Run the upgrade again to repair that"
     down = to[:2] < running[:2]
     present = EtcdConfigurator(node).config_for() if down or needs_raft_snapshot else None
     folder = node.root.path / root.DRY_RUN_FOLDER
     found = dry_run.find_problem(program, config, saved, folder, present, begins)
     if not found:
-        config_validation.record_valid(config)
+        configurator.record_valid(config)
     return found
 
 

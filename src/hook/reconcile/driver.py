@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import logging
 import time
 from typing import TYPE_CHECKING
@@ -12,17 +13,24 @@ from msgspec import structs
 import errors
 from backup.restore import peer_transfer
 from cluster import loop
+from cluster.analysis import absence, queries
+from cluster.analysis.absence import Absence
+from cluster.maintenance import blocking
 from cluster.model import steps
 from cluster.model.view import Failure, View
 from cluster.plan import SLOW, Plan, State
 from cluster.status import messages, narration, repairs
+from etcd.admin import lease_locks
 from etcd.release import install
+from etcd.server import service
 from etcd.server.first_start import StartError
 from hook.context import config_rollout, progress_status, repair_log
-from hook.reconcile import stop_guard
 from machine import disks, systemd
 
 if TYPE_CHECKING:
+    from collections.abc import Generator
+
+    from cluster.model.view import Member
     from hook.context.unit import Node
     from hook.reconcile.execute import Executor
     from hook.reconcile.observe import Observer
@@ -140,7 +148,7 @@ class Reconciler:
         self._start_failure = ""
         boundary("before", step)
         try:
-            with progress_status.reporting(self._unit), stop_guard.guard(node, step, view):
+            with progress_status.reporting(self._unit), _guard_stop(node, step, view):
                 self._executor.do(step)
         except (errors.EtcdError, OSError) as error:
             if waiting := _ORDINARY_WAITS.get((type(step), type(error))):
@@ -178,3 +186,49 @@ def _load_counters(node: Node) -> None:
         last_started = min(last_started, committed.number - 1)
     released_lock = max(me.released_lock, saved.get("turn_done", 0))
     node.state.update_me(last_started=last_started, released_lock=released_lock)
+
+
+@contextlib.contextmanager
+def _guard_stop(node: Node, step: steps.Step, view: View) -> Generator[None]:
+    """Surround the execution of a step that was planned from `view`.
+
+    The planner has decided that the cluster can spare the member. This module adds two things. It
+    holds the stop lock, so that no keeper stops another member for a defragmentation at the same
+    time. And it stops a member before its removal: etcd lets the requests of a stopping member
+    finish, but fails those of a removed member.
+
+    Raises:
+        errors.EtcdError: another member is being stopped. The step must be planned again.
+    """
+    own = queries.own_member(view)
+    if own is None or not _needs_stop_lock(step, view, own) or node.takeover:
+        yield
+        return
+    removes = isinstance(step, steps.RemoveMember)
+    with node.client(others=True) as client, lease_locks.acquire(client, lease_locks.STOP) as held:
+        if not held or not absence.may_be_away(client.observe().members, own, Absence.STOP):
+            raise errors.EtcdError("Waiting for another member, which is restarting or leaving")
+        try:
+            if removes:
+                service.stop()
+            yield
+        except errors.EtcdError:
+            if removes:
+                service.start()
+            raise
+
+
+def _needs_stop_lock(step: steps.Step, view: View, own: Member) -> bool:
+    """Return whether the step takes this unit's member away while a keeper may take another."""
+    match step:
+        case steps.Restart():  # A keeper never stops a member with a small database.
+            applies = not all(blocking.is_allowed(m.size) for m in view.etcd.members or ())
+        case steps.RemoveMember(member_id=member_id):
+            # Units that leave together would wait for each other, and their hooks could time out.
+            alone = all(unit.alive or unit.name == view.me for unit in view.units)
+            applies = alone and own.id == member_id
+        case _:
+            return False
+    # A keeper stops a member only in a fully healthy cluster.
+    healthy = absence.may_be_away(view.etcd.members or (), own, Absence.DEFRAG)
+    return applies and healthy and absence.counts_for_quorum(own) and not view.etcd.alarms

@@ -20,8 +20,8 @@ from etcd.server import config as etcd_config
 from etcd.server import first_start, hold, service
 from etcd.server.config import InitialClusterState
 from hook.backups import initial_members
-from hook.context import config_rollout
-from hook.reconcile import hung_restarts, join_progress
+from hook.context import config_rollout, local_state
+from hook.reconcile import join_progress
 from machine import files
 from machine.waiting import wait_until
 
@@ -236,7 +236,7 @@ class Executor:
     def _restart_etcd(self, step: steps.Restart) -> None:
         self._node.local_state.update_counters(restarted=self._use_restart_lock())
         if step.hung:
-            hung_restarts.record()
+            local_state.record_hung_restart()
             service.stop(last=True)
         moved = self._node.move_to is not None
         if self._node.move_to is not None:

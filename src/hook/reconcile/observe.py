@@ -24,9 +24,9 @@ from etcd.faults import fault_reports
 from etcd.server import exit_reason, hold, service
 from hook.backups import fencing, initial_members
 from hook.certificates import clock_skew, trust_state
-from hook.context import configurator, repair_log, stamp_copy
+from hook.context import configurator, local_state, repair_log, stamp_copy
 from hook.lifecycle.installed_releases import observe_releases
-from hook.reconcile import hung_restarts, load_balancer, packet_loss, served_data
+from hook.reconcile import load_balancer, packet_loss, served_data
 from machine import state_file, untrusted
 from machine.state_file import StateFile
 from machine.waiting import wait_until
@@ -389,7 +389,7 @@ def _publish_unit_state(
             releases=releases,
             trusted_cas=trust_state.trusted_cas(node.certificates, rotations),
             presented_cas=trust_state.signing_cas(node.certificates, rotations),
-            hung_restarts=hung_restarts.count(),
+            hung_restarts=local_state.count_hung_restarts(),
             zone=untrusted.printable(os.environ.get("JUJU_AVAILABILITY_ZONE", ""), 100),
             takeover=takeover,
         ),

@@ -20,8 +20,8 @@ from backup.catalog.signing import Keys
 from backup.standby import credentials, updates
 from backup.standby.credentials import Primary
 from backup.standby.updates import Update
-from hook.access import passwords, unrecorded
 from hook.access import record as access_record
+from hook.access import unrecorded
 from hook.certificates import old_ca, operator_clients
 from relations.peer.schema import PeerError
 from tls import issued, revocation
@@ -167,7 +167,7 @@ def build(model: ops.Model, node: Node, folder: str) -> Export:
         client_ca={k: v for k, v in authorities.to_secret().items() if k.startswith("client-")},
         issued=issued.to_text(operator_clients.issued_certificates(node)),
         revoked=peers.revoked(),
-        passwords=passwords.read_passwords(peers),
+        passwords=access_record.read_passwords(peers),
         managed_since=record.managed_since,
         released=dict(record.released),
         common_name=unrecorded.original_name(peers),
@@ -237,7 +237,7 @@ def adopt(node: Node, export: Export, users: Iterable[str]) -> None:
     peers.record_client_certificates(issued.to_text(both))
     operator_clients.add_revoked_serials(node, revocation.parse_revoked_serials(export.revoked))
     if export.passwords:
-        passwords.write_passwords(peers, export.passwords)
+        access_record.write_passwords(peers, export.passwords)
     unrecorded.record_original_name(peers, export.common_name)
     explained = {each.name for each in issued.unexpired([export.issued], time.time())}
     record = structs.replace(

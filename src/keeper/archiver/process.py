@@ -40,22 +40,24 @@ from cluster.maintenance import blocking
 from etcd.changelog import auth, segment
 from etcd.changelog.events import OversizedError
 from etcd.changelog.segment import SegmentWriter
-from keeper.archiver import backlog, hasher, policy, start
+from etcd.datadir.root import DataRoot
+from etcd.storage import bbolt_live
+from keeper.archiver import hasher, policy, start
 from keeper.archiver.lease_tracker import LeaseTracker, TTLFetcher
 from keeper.archiver.policy import Progress, WatchView
 from keeper.archiver.poller import Poller
 from keeper.archiver.recorder import RecordingUploader
-from keeper.archiver.reporter import Reporter
 from keeper.archiver.resume import Predecessor
 from keeper.archiver.spool import Spool
-from keeper.archiver.start import MAX_LAG_REVISIONS, ArchivePosition, Base  # noqa: F401
+from keeper.archiver.start import ArchivePosition, Base
 from keeper.host import REAL, Host
-from machine import processes, untrusted
+from machine import processes, untrusted, users
 from machine.waiting import Backoff, wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from backup.archiver_status import ArchiverStatus
 
 log = logging.getLogger("etcd-archiver")
 
@@ -199,7 +201,7 @@ class Archiver:
         """Return whether the changes after a revision are too large for a member to load."""
         if self._client.revision() <= after or blocking.is_allowed(self._client.status().db_size):
             return False
-        return backlog.is_too_large(self._config.data_root, after)
+        return _is_backlog_too_large(self._config.data_root, after)
 
     def _identify_cluster(self) -> None:
         """Read the generation of the data that the next watch is going to follow.
@@ -434,3 +436,80 @@ def _exit_with_keeper(started: list[Archiver]) -> None:
     for archiver in started:
         archiver.drain()
     os._exit(0)
+
+
+def _is_backlog_too_large(data_root: pathlib.Path, after: int) -> bool:
+    """Return whether watching the revisions after `after` would block a member for too long.
+
+    etcd loads all of them at once, and applies no writes meanwhile. Its API does not report their
+    size, so they are measured in the database file of this unit's member. That also brings them
+    into the page cache.
+
+    Return False if they cannot be measured, so that the archive has no needless gap.
+    """
+    data_dir = DataRoot(data_root).etcd_dir
+    try:
+        with users.reading_as_owner(data_dir):
+            return not blocking.is_allowed(
+                _measure_backlog(data_dir / "member" / "snap" / "db", after)
+            )
+    except (OSError, ValueError) as error:
+        log.info("Cannot measure the changes after revision %d: %s", after, error)
+        return False
+
+
+def _measure_backlog(database: pathlib.Path, after: int) -> int:
+    """Return the bytes of the changes after a revision. Stop counting once they are too many."""
+    size = 0
+    for row in bbolt_live.iter_rows(database, after + 1, sys.maxsize):
+        size += len(row.value)
+        if not blocking.is_allowed(size):
+            break
+    return size
+
+
+class Reporter:
+    """Works out how far the remote is behind the watch.
+
+    Attributes:
+        status: the last status.
+        error: why archiving is stuck, or "".
+        open_since: the Unix time at which the open segment's first change arrived, or 0.
+    """
+
+    def __init__(
+        self, status: ArchiverStatus, spool: Spool, publish: Callable[[ArchiverStatus], object]
+    ) -> None:
+        self.status = status
+        self.error = ""
+        self.open_since = 0.0
+        self._spool = spool
+        self._publish = publish
+        self._arrivals: dict[int, float] = {}  # `open_since` of each spooled segment, by its end
+
+    def record_segment(self, last: int) -> None:
+        """Record that the open segment, which ends at the revision `last`, is in the spool."""
+        if self.open_since:
+            self._arrivals[last] = self.open_since
+        self.open_since = 0.0
+
+    def publish(self, now: float, last: int, head: int, **changes: object) -> None:
+        """Publish the status. `last` is the last spooled revision, and `head` the cluster's."""
+        spool = self._spool
+        status = structs.replace(self.status, **changes)
+        waiting = spool.waiting()
+        stored = (spool.uploaded_revision or status.stored) if waiting else last
+        self._arrivals = {end: at for end, at in self._arrivals.items() if end > stored}
+        self.status = structs.replace(
+            status,
+            at=now,
+            # `wanted` is the time at which the archiver asked for a backup. Only a backup taken
+            # after that time satisfies the request, so do not let the time lie in the future.
+            wanted=min(status.wanted, now),
+            head=head,
+            stored=stored,
+            waiting_since=min(self._arrivals.values(), default=self.open_since),
+            pending=len(waiting),
+            error=self.error or spool.error,
+        )
+        self._publish(self.status)

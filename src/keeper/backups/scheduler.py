@@ -26,36 +26,31 @@ from backup.remote.error_map import RemoteError
 from etcd.changelog import auth
 from etcd.client.api import Client
 from keeper.archiver.start import Base
-from keeper.backups import (
-    changes,
-    handover,
-    pauses,
-    policy,
-    root_access,
-    shared_checks,
-    verifier,
-)
+from keeper.backups import changes, handover, policy, root_access, shared_checks, verifier
 from keeper.backups import status as statuses
-from keeper.backups.archive_pruner import ArchivePruner
 from keeper.backups.archiver_supervisor import ArchiverSupervisor
 from keeper.backups.copy_policy import CopyJob
 from keeper.backups.election import BackupElection
 from keeper.backups.folder import BackupFolder
 from keeper.backups.policy import POLL_INTERVAL, ArchiveSummary, BackupView, Poll, Step, Timers
 from keeper.backups.replicator import Replicator
-from keeper.backups.status_writer import StatusWriter
+from keeper.backups.retention import ArchivePruner
 from keeper.backups.verifier import Verifier
 from keeper.host import REAL, Host
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator
 
+    from backup.keeper_status import Status
 
 log = logging.getLogger("etcd-keeper")
 
 _MAX_BACKOFF = 60.0  # longest wait after an error, in seconds
 _CLOCK_STEP = 10.0  # seconds; the clock of a machine that resumes from a snapshot jumps further
 _ERRORS = (errors.EtcdError, RemoteError, OSError)
+# If only timestamps and the revision have changed, the file is rewritten at most once in this many
+# seconds.
+_STATUS_INTERVAL = 15.0
 
 
 class BackupScheduler:
@@ -108,7 +103,7 @@ class BackupScheduler:
             return self._run()
         except _ERRORS as error:
             if self._is_outage(error):
-                return self._pause(pauses.OUTAGE)
+                return self._pause(statuses.OUTAGE)
             self._fail(self._root_watch.problem or str(error))
             return schedule.next_retry_time(0.0, self.status.failures, _MAX_BACKOFF)
         except ValueError as error:
@@ -143,17 +138,17 @@ class BackupScheduler:
             self._archiver.close()
             self._verifier.close()
             self._election.disconnect()
-            return self._pause(pauses.CLOSED)
+            return self._pause(statuses.CLOSED)
         if self._etcd.is_diverged():
             self.close()
-            return self._pause(pauses.DIVERGED)
-        if pauses.awaits_keys(config, abs(now - self._started_at)):
-            return self._pause(pauses.NO_KEYS)
+            return self._pause(statuses.DIVERGED)
+        if statuses.awaits_keys(config, abs(now - self._started_at)):
+            return self._pause(statuses.NO_KEYS)
         if self.status.role == "off":  # the first listing of a remote can take minutes
             self._publish(structs.replace(self.status, role="candidate"))
         client = self._election.connect(config, now)
         poll = self._poll(config, client)
-        return self._run_steps(client, poll) if poll else self._pause(pauses.OUTAGE)
+        return self._run_steps(client, poll) if poll else self._pause(statuses.OUTAGE)
 
     def _check_clock(self) -> None:
         offset = self._clock.time() - self._clock.monotonic()
@@ -470,3 +465,35 @@ def _optional(work: str, level: int) -> Generator[None]:
         yield
     except RemoteError as error:
         log.log(level, "Cannot %s: %s", work, error)
+
+
+class StatusWriter:
+    """Remembers what the status file holds."""
+
+    def __init__(self, path: pathlib.Path) -> None:
+        self._file = keeper_status.FILE.at(path)
+        self._written_at = 0.0
+        self._written: Status | None = None  # without the fields that change on every poll
+        self._problems = False, self._file.read().local_stuck, False
+
+    def write(self, status: Status, archive_problem: str) -> bool:
+        """Write the status if needed. Return whether a problem has appeared or cleared."""
+        stable = structs.replace(
+            status, at=0.0, revision=0, next_at=0.0, paused_at=0.0, listed_at=0.0
+        )
+        failing = bool(status.problem_message(status.at, archive_problem))
+        problems = failing, status.local_stuck, bool(status.vanished)
+        changed = problems != self._problems
+        self._problems = problems
+        if (
+            changed
+            or stable != self._written
+            or abs(status.at - self._written_at) > _STATUS_INTERVAL
+        ):
+            self._written_at = status.at
+            self._written = stable
+            try:
+                self._file.write(status)
+            except OSError as error:  # this disk may be full while backups use another
+                log.warning("Cannot write %s: %s", self._file, error.strerror)
+        return changed

@@ -8,12 +8,30 @@ import msgspec
 from msgspec import structs
 
 from backup.continuity import summary
-from keeper.backups import pauses, policy
+from keeper.backups import policy
 
 if TYPE_CHECKING:
     from backup.continuity.assessment import Assessment
+    from backup.keeper_files import Config
     from backup.keeper_status import Status
     from keeper.backups.policy import BackupView
+
+CLOSED = "backups are paused until the restored cluster is confirmed to be working"
+DIVERGED = (
+    "this unit's data differs from that of the other members, so another unit takes the backups"
+)
+OUTAGE = "backups are paused until this unit's etcd responds and the cluster has quorum"
+NO_KEYS = "backups are paused until the Juju leader has shared the keys that sign them"
+PAUSES = (CLOSED, DIVERGED, OUTAGE, NO_KEYS)
+_KEYS_WAIT = 600.0  # seconds after which an unsigned backup is better than none
+
+
+def awaits_keys(config: Config, uptime: float) -> bool:
+    """Return whether a keeper that has run for `uptime` seconds should wait for signing keys.
+
+    A single unit is the Juju leader, which creates the keys before it starts its keeper.
+    """
+    return config.units > 1 and not config.keys and uptime < _KEYS_WAIT
 
 
 class CopyStatus(msgspec.Struct, frozen=True):
@@ -84,7 +102,7 @@ def describe_poll(view: BackupView, folder: Assessment, copies: CopyStatus) -> S
         interval=view.config.interval,
         revision=poll.revision,
         writes_blocked=poll.writes_blocked,
-        error="" if status.error in pauses.ALL else status.error,
+        error="" if status.error in PAUSES else status.error,
         window_since=view.archive.restorable_since if view.archiver else 0.0,
         **structs.asdict(copies),
     )

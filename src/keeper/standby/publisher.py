@@ -5,22 +5,38 @@ On a promoted application, the same task renews its order.
 
 from __future__ import annotations
 
+import hashlib
 import logging
+import math
 import time
 from typing import TYPE_CHECKING
 
-from backup import keeper_files
+from backup import keeper_files, keeper_status
 from backup.remote.error_map import RemoteError
-from backup.standby import updates
-from keeper.standby.order_renewer import OrderRenewer
+from backup.standby import documents, updates
+from keeper import mode_file
+from machine import state_file
+from machine.state_file import StateFile
 
 if TYPE_CHECKING:
     import pathlib
+
+    from backup.remote.rclone import Remote
+    from cluster.model.role_record import Order
 
 log = logging.getLogger("etcd-keeper")
 
 _RETRY = 30.0  # seconds after a failed upload
 _RECHECK = 3600.0  # seconds between checks that a remote still has the update
+_ORDER_INTERVAL = 600.0  # seconds between two readings of the order
+SAVED_ORDER = StateFile(
+    state_file.KEEPER_DIR / "order-{place}.json",
+    state_file.Format[bytes]("JSON", bytes, bytes),
+    about="After a promotion: a copy of the signed order that stops the former primary.",
+    if_lost="The order cannot be put back if it disappears from the remote.",
+    default=b"",
+    mode=0o600,
+)
 
 
 class UpdatePublisher:
@@ -66,3 +82,44 @@ class UpdatePublisher:
                     self._sent[folder.location] = data, time.monotonic() + _RETRY
         if forbidden:
             raise forbidden
+
+
+class OrderRenewer:
+    """Renews only this application's own order, and only where this unit has seen it.
+
+    The application no longer has the primary's signing key. So each unit saves a copy of the
+    signed file, and puts that back if the store expires a file that it does not allow to be
+    overwritten.
+    """
+
+    def __init__(self, config: pathlib.Path) -> None:
+        self._config = config
+        self._checked_at = -math.inf
+
+    def check(self) -> None:
+        """Renew the order if that is due."""
+        record = mode_file.read(self._config).record
+        if not record.promotion or time.monotonic() - self._checked_at < _ORDER_INTERVAL:
+            return
+        self._checked_at = time.monotonic()
+        try:
+            config = keeper_files.CONFIG.at(self._config).load()
+            if config.remote:
+                _renew(config.root(), record.primary, record.promotion.order)
+        except (RemoteError, OSError, ValueError) as error:
+            log.warning("Cannot renew the order that stops the former primary: %s", error)
+
+
+def _renew(remote: Remote, primary: str, own: Order) -> None:
+    folder = remote.child(primary).child(documents.FOLDER)
+    place = hashlib.sha256(folder.location.encode()).hexdigest()[:16]
+    saved = SAVED_ORDER.inside(keeper_status.FILE.path.parent, place=place)
+    folder = documents.readable_by_primary(folder)
+    found = documents.download_order(remote, primary)
+    if documents.parse_unverified_order(found) == own:
+        saved.write(found)
+        updates.renew(folder, documents.ORDER_FILE, found)
+    elif not found and saved.exists():
+        remote.check_visible()
+        if not folder.find(documents.ORDER_FILE):  # Never replace another standby's order.
+            folder.put_bytes(documents.ORDER_FILE, saved.load())

@@ -36,8 +36,8 @@ from etcd.server.temporary import TemporaryMember
 from etcd.storage import bbolt
 from keeper.archiver.start import Base
 from keeper.backups import verifier
-from keeper.backups.archive_pruner import ArchivePruner
 from keeper.backups.archiver_supervisor import ArchiverSupervisor
+from keeper.backups.retention import ArchivePruner
 from support import fake_host, keeper_config, targets, waiting
 from support.any_record import replace
 

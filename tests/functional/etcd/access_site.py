@@ -32,9 +32,8 @@ from hook.backups import manager as backup_manager
 from hook.certificates import operator_clients, trust_state
 from hook.certificates.manager import Keyring
 from hook.context import repair_log
-from hook.context.hook_state import HookState
 from hook.context.settings import Settings
-from hook.context.unit import Node, with_observation, with_readiness
+from hook.context.unit import HookState, Node, with_observation, with_readiness
 from relations.peer import goal_state
 from support.any_record import replace
 from tls import client_archive, pem_files, store

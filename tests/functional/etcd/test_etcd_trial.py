@@ -14,7 +14,7 @@ import errors
 from etcd.datadir.root import DataRoot
 from etcd.server import config as etcd_config
 from etcd.server import config_check, service
-from hook.context import config_validation
+from hook.context import configurator
 from hook.lifecycle import migration
 from support.any_record import replace
 
@@ -128,7 +128,7 @@ def test_ports_of_running_etcd_are_accepted_even_if_not_recorded(cluster, tmp_pa
 def test_check_gives_etcd_user_access_to_data_root(config, tmp_path, monkeypatch, exists):
     """The distribution's package gives the group no access to the data root."""
     monkeypatch.setattr(etcd_config, "CONFIG", tmp_path / "etcd.conf.yaml")
-    monkeypatch.setattr(config_validation.VALIDATED_FILE, "path", tmp_path / "tried")
+    monkeypatch.setattr(configurator.VALIDATED_FILE, "path", tmp_path / "tried")
     root = DataRoot(tmp_path / "root", owner=None)
     if exists:
         root.path.mkdir(mode=0o700)
@@ -136,5 +136,5 @@ def test_check_gives_etcd_user_access_to_data_root(config, tmp_path, monkeypatch
     monkeypatch.setattr(
         config_check, "find_problem", lambda _, at: modes.append(at.parent.stat().st_mode)
     )
-    config_validation.validate_config(config, root, usual=False)
+    configurator.validate_config(config, root, usual=False)
     assert [mode & 0o777 for mode in modes] == [0o710]

@@ -15,7 +15,7 @@ from etcd.admin import blocking_calls, health
 from etcd.client import metrics
 from etcd.faults import consistency, copy_hashes
 from etcd.storage import bbolt
-from keeper.archiver import backlog
+from keeper.archiver import process
 from keeper.archiver.hasher import Hasher
 from support import keeper_config
 
@@ -136,5 +136,5 @@ def test_backlog_is_limited_by_bytes(cluster):
     client.snapshot(cluster.folder / "db")  # A snapshot makes etcd commit its pending writes.
     (cluster.folder / "current").mkdir()
     (cluster.folder / "current/etcd").symlink_to(cluster.nodes[0].data_dir)
-    assert backlog.is_too_large(cluster.folder, revisions[0])
-    assert not backlog.is_too_large(cluster.folder, revisions[8])
+    assert process._is_backlog_too_large(cluster.folder, revisions[0])
+    assert not process._is_backlog_too_large(cluster.folder, revisions[8])

@@ -21,7 +21,7 @@ from etcd.server import config as etcd_config
 from etcd.server import service
 from etcd.storage import bbolt_live
 from functional import minors
-from hook.context import config_rollout, config_validation, configurator
+from hook.context import config_rollout, configurator
 from hook.context.configurator import EtcdConfigurator
 from hook.lifecycle import installed_releases
 from machine.waiting import wait_until
@@ -50,7 +50,7 @@ class Site:
         patch.setattr(staging, "switch", self.install)
         patch.setattr(create, "snapshot_lock", contextlib.nullcontext)
         patch.setattr(configurator.FINGERPRINT_FILE, "path", cluster.folder / "configured")
-        patch.setattr(config_validation, "record_valid", lambda _: None)
+        patch.setattr(configurator, "record_valid", lambda _: None)
         patch.setattr(config_rollout, "revert_if_failed", lambda *_: None)
 
     def install(self, release: str) -> None:

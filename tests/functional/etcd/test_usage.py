@@ -15,7 +15,7 @@ from commands.diagnostics import usage
 from etcd.server import config as etcd_config
 from etcd.storage import bbolt, bbolt_live
 from etcd.usage import scan, tally, trend
-from keeper import size_recorder
+from keeper import service
 from machine import files
 from support import keeper_config
 
@@ -186,7 +186,7 @@ def test_recorded_sizes_give_a_trend(cluster, member, tmp_path):
     trend.record(status.cluster_id, 0, time.time() - 7200, path)
     config = tmp_path / "keeper.json"
     config.write_text(keeper_config.build(local=member.client_url, tls=cluster.tls).to_json())
-    size_recorder.record_size(config, path)
+    service.record_size(config, path)
     found = trend.estimate(status.cluster_id, time.time(), path)
     assert found and found.rate > 0 and found.seconds == pytest.approx(7200, abs=60)
     ((revision, _),) = trend.read_revisions(status.cluster_id, time.time(), path)

@@ -32,8 +32,7 @@ from etcd.server import service
 from hook import run, unit_status
 from hook.certificates import trust_state
 from hook.context import config_rollout, local_state
-from hook.context.hook_state import HookState
-from hook.context.unit import Node, with_observation, with_readiness
+from hook.context.unit import HookState, Node, with_observation, with_readiness
 from hook.lifecycle import installed_releases
 from hook.reconcile import fast_path
 from keeper import mode_file, reporting

@@ -7,7 +7,7 @@ from cluster.maintenance import blocking
 from cluster.model import steps
 from cluster.model.generation import Generation
 from cluster.model.view import Etcd
-from hook.reconcile import stop_guard
+from hook.reconcile import driver
 from simulation.membership import check, simulator
 from simulation.membership.simulator import Hook, Machine, Refused, Violation
 from support.any_record import replace
@@ -74,7 +74,7 @@ class World(simulator.World):
         takes_member = isinstance(step, steps.Restart | steps.RemoveMember)
         if takes_member and not self.away and self.chance.random() < 0.2 and self.flaky:
             self._begin(self.chance.choice(list(self.machines.values())))  # at the worst time
-        if self.away and own and stop_guard.needs_lock(step, hook.view, own):
+        if self.away and own and driver._needs_stop_lock(step, hook.view, own):
             raise Refused("a keeper holds the stop lock")
         known = any(member.defragmenting for member in hook.view.etcd.members or ())
         if known and own and not own.learner and isinstance(step, steps.Restart):

@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from cluster.analysis import absence
 from cluster.modes.table import OWN, RUNS, Modes
 from cluster.rules import rolling_restart
-from hook.reconcile import stop_guard
+from hook.reconcile import driver
 from simulation.membership import (
     bugs,
     check,
@@ -149,7 +149,7 @@ def _overlook_defrag(members, member, kind, rule=absence.may_be_away):
     [
         (absence, "may_be_away", _defrag_like_a_restart, "defragmentation .* cost the quorum"),
         (absence, "may_be_away", _overlook_defrag, "during a defragmentation"),
-        (stop_guard, "needs_lock", lambda *_: False, r"\) cost the quorum"),
+        (driver, "_needs_stop_lock", lambda *_: False, r"\) cost the quorum"),
     ],
 )
 def test_unsafe_absence_is_detected(monkeypatch, module, name, bug, violation) -> None:

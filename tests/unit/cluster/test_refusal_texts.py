@@ -320,7 +320,6 @@ def test_only_the_preview_of_an_action_offers_its_confirmation():
         "values/juju_run.py",  # It only looks for the parameter.
         "commands/backups/undelete.py",
         "commands/members/upgrade.py",
-        "commands/recovery/follow_disks.py",
         "commands/recovery/recover.py",
         "commands/roles/reinstate.py",
         "commands/roles/promote.py",

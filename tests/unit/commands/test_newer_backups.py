@@ -9,7 +9,7 @@ import pytest
 from backup.catalog.listing import Listing
 from backup.pitr.recovery_points import RecoveryPoints
 from backup.remote.error_map import Kind, RemoteError
-from commands.recovery import newer_backups
+from commands.recovery import recover
 from unit.backup.pitr.sample_archive import base, segment
 
 
@@ -28,9 +28,9 @@ def unreachable():
 def test_backups_reach_the_end_of_the_archive(archived, reach):
     listing = Listing(()).with_backup(base(10))
     points = RecoveryPoints(listing, tuple(segment(last - 9, last) for last in archived))
-    assert newer_backups.find_revision(host(lambda: points)) == reach
+    assert recover._find_newer_backup(host(lambda: points)) == reach
 
 
 def test_unreadable_remote_differs_from_no_remote():
-    assert newer_backups.find_revision(host(unreachable)) is None
-    assert newer_backups.find_revision(host(unreachable, "no remote is configured")) == 0
+    assert recover._find_newer_backup(host(unreachable)) is None
+    assert recover._find_newer_backup(host(unreachable, "no remote is configured")) == 0

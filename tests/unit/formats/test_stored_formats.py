@@ -39,8 +39,8 @@ from etcd.changelog import segment
 from etcd.datadir import retained, stamp
 from etcd.faults import fault_reports
 from etcd.usage import trend
-from hook.access import passwords, unrecorded
 from hook.access import record as access_record
+from hook.access import unrecorded
 from hook.backups import manager as backups_manager
 from hook.backups import snapshot_lists
 from hook.certificates import db_clients, old_ca
@@ -52,7 +52,7 @@ from hook.context import (
     repair_log,
 )
 from hook.lifecycle import admin_command, machine_owner
-from hook.reconcile import fast_path, hung_restarts, load_balancer
+from hook.reconcile import fast_path, load_balancer
 from hook.standby import export
 from keeper import fencing, mode_file
 from keeper.maintenance import store as maintenance_store
@@ -247,9 +247,9 @@ def test_stored_join_attempts_are_read_back(path, monkeypatch):
 
 @samples("hung-restarts.json")
 def test_stored_hung_restarts_are_read_back(path, monkeypatch):
-    monkeypatch.setattr(hung_restarts.FILE, "path", path)
+    monkeypatch.setattr(local_state.HUNG_RESTARTS_FILE, "path", path)
     monkeypatch.setattr(time, "monotonic", lambda: load(path)[0] + 1)
-    assert hung_restarts.count() == 1
+    assert local_state.count_hung_restarts() == 1
 
 
 @samples("progress.json")
@@ -310,7 +310,7 @@ def test_stored_drain_request_and_answer_are_read_back(path, tmp_path, monkeypat
 
 @samples("password-fingerprint.txt")
 def test_stored_password_fingerprint_still_matches(path):
-    assert passwords.fingerprint("placeholder", "token-1") == path.read_text()
+    assert access_record.fingerprint_passwords("placeholder", "token-1") == path.read_text()
 
 
 # Databags and secrets.
@@ -409,7 +409,7 @@ def read_peers(charm: ops.CharmBase) -> dict[str, Any]:
         "state": peers.state(),
         "extras": peers.extras("etcd/0"),
         "access": access_record.read_record(peers),
-        "passwords": passwords.read_passwords(peers),
+        "passwords": access_record.read_passwords(peers),
         "db_credentials": peers.secret(db_clients.CREDENTIALS),
         "old_cas": peers.old_cas(),
         "scrapers": peers.scrapers(),
@@ -453,7 +453,7 @@ def write_peers(charm: ops.CharmBase, read: dict[str, Any]) -> None:
     pair = {name: read["db_credentials"][name] for name in db_clients._secret_keys(7)}
     peers.set_secret(db_clients.CREDENTIALS, pair)
     access_record.write_record(peers, read["access"])
-    passwords.write_passwords(peers, read["passwords"])
+    access_record.write_passwords(peers, read["passwords"])
     for key, value in declared(read["state"]).items():
         peers.set_state(key, value)
     for key, value in declared(read["extras"]).items():

@@ -344,7 +344,7 @@ def write_d4dee071(
     state.save_known_voters(view.KnownVoters(("etcd/0", "etcd/1"), "token-1"))
     state.update_timers(("founding",), NOW)
     state.record_join()
-    hung, progress_file = load("hook.reconcile.hung_restarts"), load("hook.context.progress_file")
+    hung, progress_file = load("hook.context.local_state"), load("hook.context.progress_file")
     hung.FILE, progress_file.FILE = here / "hung-restarts.json", here / "progress.json"
     hung.record()
     progress_file.write(filled(load("progress").Report))
@@ -415,7 +415,7 @@ def publish_d4dee071(
     peers.set_state("withdrawn", "the snapshot is damaged")
     db.Db(charm).publish(filled(db.Credentials), db_id)
 
-    access, passwords = load("hook.access.record"), load("hook.access.passwords")
+    access, passwords = load("hook.access.record"), load("hook.access.record")
     access.write_record(peers, filled(load("cluster.access.model").AccessRecord))
     passwords.write_passwords(peers, {"web": "placeholder"})
     save("password-fingerprint.txt", passwords.fingerprint("placeholder", "token-1"))

@@ -18,7 +18,7 @@ from backup.standby import updates
 from backup.standby.documents import Documents, Notice
 from cluster.model.role_record import Order
 from cluster.model.rotation_record import RotationStage
-from hook.access import passwords
+from hook.access import record
 from hook.certificates import old_ca, operator_clients
 from hook.standby import export as exports
 from hook.standby.export import Export
@@ -89,7 +89,7 @@ def test_update_brings_the_current_state(primary):
     assert primary.current() == export
     primary.issue("late")
     primary.revoke("early")
-    passwords.write_passwords(primary.peers, {"web": "PASSWORD"})
+    record.write_passwords(primary.peers, {"web": "PASSWORD"})
     assert primary.current().sequence > export.sequence
     assert exports.apply_update(export, primary.update()) == primary.current()
 
@@ -106,7 +106,7 @@ def test_older_update_changes_nothing(primary):
 
 def test_signing_keys_reveal_no_private_key_or_password(primary):
     primary.finish_takeover(CA.create("old"))
-    passwords.write_passwords(primary.peers, {"web": "PASSWORD"})
+    record.write_passwords(primary.peers, {"web": "PASSWORD"})
     update = primary.update()
     first = update.keys.keys[-1].value
     assert first.encode() not in update.to_bytes()
@@ -149,7 +149,7 @@ def test_largest_export_fits_in_a_juju_secret(primary):
     primary.finish_takeover(CA.create("old"))
     serials = {f"1{secrets.token_hex(19)}": 4_000_000_000 for _ in range(2000)}
     operator_clients.add_revoked_serials(primary.node, serials)
-    passwords.write_passwords(primary.peers, {f"u{n}": secrets.token_hex() for n in range(500)})
+    record.write_passwords(primary.peers, {f"u{n}": secrets.token_hex() for n in range(500)})
     current = primary.current()
     current = replace(current, keys=aged(current.keys, 20))
     export, update = current.bounded(), exports.to_update(current)

@@ -20,7 +20,7 @@ from cluster.model.mode import Mode
 from cluster.model.role_record import Order, Promotion, RoleRecord
 from keeper import mode_file
 from keeper.archiver.recorder import RecordingUploader
-from keeper.backups.archive_pruner import ArchivePruner
+from keeper.backups.retention import ArchivePruner
 from keeper.standby.primary import PrimaryLink
 from keeper.standby.publisher import UpdatePublisher
 from support import keeper_config, memory_store

@@ -272,12 +272,12 @@ def test_no_peer_is_probed_while_cluster_is_connected(unit, peers, tmp_path, mon
     unit.write_peers(later.url)
     line = 'etcd_network_active_peers{Local="a",Remote="b"}'
     monkeypatch.setattr(
-        keeper_fencing.connected.https, "get", lambda *_: f"# TYPE x gauge\n{line} 1\n"
+        keeper_fencing.peer_links.https, "get", lambda *_: f"# TYPE x gauge\n{line} 1\n"
     )
     assert unit.guard.check() == keeper_fencing.NORMAL_INTERVAL
     assert later.asked == 0
     monkeypatch.setattr(
-        keeper_fencing.connected.https, "get", lambda *_: f"# TYPE x gauge\n{line} 0\n"
+        keeper_fencing.peer_links.https, "get", lambda *_: f"# TYPE x gauge\n{line} 0\n"
     )
     unit.guard.check()
     assert not unit.runs

@@ -7,9 +7,9 @@
    compacted that revision, or else a temporary etcd built from a backup and the archive. If only a
    Kubernetes namespace is given, `deletion` finds the revision at which its deletion began.
    For other keys without a point in time, `search` finds the most recent deletion: `scans` lists
-   the deletes, `clock` tells when they happened, and `grouping` decides which belong together.
+   the deletes, and `grouping` decides which belong together.
 3. `planner` compares that revision with the present, and records in a `plan` which keys to restore
-   and which to skip. `ordering` decides in which order they are written. `side_effects` finds
+   and which to skip. `ordering` decides in which order they are written. The planner also finds
    what the operator must repair afterwards.
 4. `writer` writes the keys in order. It never replaces a value that the plan did not see, so
    clients can write meanwhile, and an interrupted run can be repeated.

@@ -6,33 +6,90 @@ key. Snapshots are the last resort, because they lack the writes between them an
 
 from __future__ import annotations
 
+import bisect
 import contextlib
 import itertools
+import math
+import time
 from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
 import errors
 import progress
+from backup import create
 from backup.admin.undelete import grouping, scans
-from backup.admin.undelete.clock import RevisionClock
-from backup.admin.undelete.grouping import Deletes
+from backup.admin.undelete.grouping import Deletes, Period
 from backup.admin.undelete.past import ClusterHistory, UndeletePoint
 from backup.admin.undelete.scans import ServerScan
 from backup.pitr.recovery_points import RecoveryPoints
 from errors import BackupError
+from etcd.changelog import segment
 from etcd.client import bulk
+from etcd.usage import trend
 
 if TYPE_CHECKING:
     import pathlib
     from collections.abc import Iterable, Iterator
 
     from backup.admin.undelete.selection import Selection
+    from backup.pitr.archive import Segment
     from backup.pitr.history import SegmentChanges
     from etcd.client.api import Client
 
 _MAX_SNAPSHOTS = 5  # each has to be restored into a temporary etcd
 MAX_EARLIER = 5  # earlier deletions that a search lists
+
+
+class RevisionClock:
+    """The times of the running cluster's revisions.
+
+    Both sources are timed readings of the cluster's revision. The archiver takes a reading every
+    second, and stores it in the header of a segment. The keeper takes one every minute, which is
+    enough to tell deletions apart that are minutes apart on a cluster without an archive.
+
+    The archive is read only when it is needed. If it cannot be read, the times are less precise.
+    """
+
+    def __init__(self, past: ClusterHistory, trend_file: pathlib.Path) -> None:
+        self._past = past
+        self._readings = trend.read_revisions(past.cluster_id, time.time(), trend_file)
+        self._unread: list[Segment] = []  # in the order of their last revisions
+        self._listed_until: float = 0  # the revision up to which `_unread` is complete
+
+    def locate(self, revision: int) -> Period:
+        """Return when a revision was written."""
+        self._read_archive(revision)
+        index = bisect.bisect_left(self._readings, (revision, -math.inf))
+        return Period(
+            self._readings[index - 1][1] if index else -math.inf,
+            self._readings[index][1] if index < len(self._readings) else math.inf,
+        )
+
+    def _read_archive(self, revision: int) -> None:
+        """Add the readings of the segment that has a revision, unless they were added before."""
+        try:
+            if revision > self._listed_until:
+                listed = (
+                    each for each in self._past.list_segments(revision) if each.first <= each.last
+                )
+                self._unread = sorted(listed, key=lambda each: each.last)
+                self._listed_until = revision
+            index = bisect.bisect_left(self._unread, revision, key=lambda each: each.last)
+            if index < len(self._unread) and self._unread[index].first <= revision:
+                self._read_segment(self._unread.pop(index))
+        except errors.Error:  # Wait for a failing remote only once.
+            self._unread = []
+            self._listed_until = math.inf
+
+    def _read_segment(self, held: Segment) -> None:
+        backups = self._past.open_backups()
+        with create.work_directory(backups.workdir) as folder:
+            (path,) = backups.archive().download([held], folder)
+            polls = segment.read_header_at(path).revision_readings
+        self._readings += [(held.first - 1, held.began), (held.last, held.ended)]
+        self._readings += [(poll.revision, poll.ended / 1e9) for poll in polls]
+        self._readings.sort()
 
 
 class Deletion(NamedTuple):

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from backup.remote import config_text, defaults
+from backup.remote import config_text, process
 from backup.remote.error_map import Kind, RemoteError
 from backup.remote.settings import RemoteSettings, from_config
 
@@ -90,7 +90,7 @@ def test_google_s3_is_found_below_other_remotes():
 
 def test_defaults_do_not_override_the_configuration():
     sections = config_text.read(CONFIG + "[own]\nshell_type=unix\ntype=sftp")
-    assert defaults.with_defaults(sections) == {
+    assert process.with_defaults(sections) == {
         "aws": {
             "type": "s3",
             "no_head": "true",

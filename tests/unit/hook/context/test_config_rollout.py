@@ -18,7 +18,7 @@ from etcd.release import install
 from etcd.server import config as etcd_config
 from etcd.server import config_check, exit_reason, service
 from etcd.server.exit_reason import FailureKind
-from hook.context import config_rollout, config_validation, configurator, local_state, repair_log
+from hook.context import config_rollout, configurator, local_state, repair_log
 from hook.context.configurator import EtcdConfigurator
 from hook.context.settings import Settings, SettingsError
 from hook.context.unit import Node
@@ -79,7 +79,7 @@ class Application:
         self.monkeypatch.setattr(files, "MEMORY", at / "run")
         self.monkeypatch.setattr(local_state.TIMERS_FILE, "path", at / "run" / "since")
         self.monkeypatch.setattr(config_rollout.FAILED, "path", at / "run" / "failed")
-        self.monkeypatch.setattr(config_validation.VALIDATED_FILE, "path", at / "run" / "tried")
+        self.monkeypatch.setattr(configurator.VALIDATED_FILE, "path", at / "run" / "tried")
         self.monkeypatch.setattr(configurator.FINGERPRINT_FILE, "path", at / "run" / "configured")
         told = self.told.get(unit)
         others = tuple(each for name, each in self.told.items() if name != unit)

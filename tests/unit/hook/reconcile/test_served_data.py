@@ -13,7 +13,7 @@ from cluster.model.role_record import RoleRecord
 from cluster.model.view import Ahead, Unit
 from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import Stamp
-from hook.context.hook_state import HookState
+from hook.context.unit import HookState
 from hook.reconcile import served_data
 from hook.standby import orders
 from relations.peer import schema

@@ -373,6 +373,6 @@ def test_time_spent_on_huge_revision_does_not_count_as_lag(archiving, monkeypatc
 def test_large_backlog_is_left_to_a_backup(archiving, monkeypatch):
     monkeypatch.setattr(Etcd, "newest", 20)
     monkeypatch.setattr(archiver_process.blocking, "SMALL_DATABASE", 0)
-    monkeypatch.setattr(archiver_process.backlog, "is_too_large", lambda *_: True)
+    monkeypatch.setattr(archiver_process, "_is_backlog_too_large", lambda *_: True)
     assert archiving._choose_start() == 20
     assert archiving.reporter.status.gap and archiving.reporter.status.gap_end

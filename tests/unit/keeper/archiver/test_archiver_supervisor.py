@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from backup.catalog import listing
 from backup.continuity.assessment import Stored, assess
 from backup.pitr import archive
-from keeper.backups.archive_pruner import ArchivePruner
+from keeper.backups.retention import ArchivePruner
 from support import keeper_config, memory_store
 
 if TYPE_CHECKING:

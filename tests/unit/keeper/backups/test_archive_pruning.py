@@ -15,7 +15,7 @@ from backup.pitr import archive
 from backup.pitr.recovery_points import RecoveryPoints
 from backup.remote.error_map import RemoteError
 from keeper import metrics
-from keeper.backups.archive_pruner import ArchivePruner
+from keeper.backups.retention import ArchivePruner
 from machine import processes
 from support import keeper_config, memory_store
 
