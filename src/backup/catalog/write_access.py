@@ -242,7 +242,10 @@ def _is_owner(
     if cluster in listing.cluster_ids:
         return False  # Another application signed the backups of the owner's cluster.
     # The owner's cluster was replaced before its first backup, so the newest backup decides.
-    return listing.newest.cluster_id in own if listing.newest else not listing.unreadable
+    if listing.newest:
+        return listing.newest.cluster_id in own
+    # A damaged backup may be a namesake's, and may have a sound copy on the secondary remote.
+    return not any(f"{each}.json" in listing.written_at for each in listing.stored_ids)
 
 
 def _owner_cluster(listing: Listing) -> int:

@@ -50,6 +50,16 @@ def test_own_or_continued_folder_is_writable(changes):
     assert denial(heir, listed(by=by), "shared", 0xDEF) == ""
 
 
+@pytest.mark.parametrize(("lost", "denied"), [("db", True), ("json", False)])
+def test_namesake_does_not_get_a_folder_whose_only_backup_is_damaged(lost, denied):
+    """A snapshot without a manifest is only a failed upload."""
+    store = memory_store.Store()
+    catalog = memory_store.folder(store)
+    catalog.write_owner(replace(OURS, token="earlier").to_owner(7))
+    del store.objects[f"here/snapshots/{memory_store.add(store, 0, 5).id}.{lost}"]
+    assert bool(denial(OURS, catalog.read(), "here", 0xDEF)) is denied
+
+
 def may_inherit(listing: Listing, at: float, owner_wrote_at: int = int(NOW)) -> bool:
     """Return whether an application that restored a backup of `THEIRS` may write at a time."""
     heir = replace(OURS, continues="abc", owner_wrote_at=owner_wrote_at)
