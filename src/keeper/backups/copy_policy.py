@@ -270,8 +270,9 @@ def _find_damage(view: CopyView, backup: Manifest) -> str | None:
 def _list_lacking(view: CopyView, copies: Assessment, forked: frozenset[int]) -> list[Manifest]:
     """Return the verified backups that the secondary remote lacks, newest first.
 
-    Backups that would expire right after copying are left out. So are unsigned ones if the
-    application has keys, because copying would give them a valid signature.
+    Backups that would expire right after copying are left out, and those that only a lock keeps on
+    the primary remote. So are unsigned ones if the application has keys, because copying would
+    give them a valid signature.
     """
     job = view.job
     primary = job.primary.listing
@@ -291,8 +292,10 @@ def _list_lacking(view: CopyView, copies: Assessment, forked: frozenset[int]) ->
     both = both.without({m.id for m in both.manifests} - have - {m.id for m in lacking})
     foreign = primary.foreign | copies.listing.foreign
     after = structs.replace(both, foreign=foreign, owner=copies.listing.owner)
-    expired = expiry.find_backups(_with_contents(copies, after), view.now) - job.needed
-    return [each for each in lacking if each.id not in expired]
+    expired = expiry.find_backups(_with_contents(copies, after), view.now)
+    # The secondary remote forgets when a cluster was replaced once it has none of its backups.
+    expired |= expiry.find_backups(job.primary, view.now)
+    return [each for each in lacking if each.id not in expired or each.id in job.needed]
 
 
 def diff_archives(
