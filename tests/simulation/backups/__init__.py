@@ -7,7 +7,7 @@
 - `seams` replaces the I/O that the commands do directly. It patches no module of the keeper.
 - `runner` drives the processes, `events` has everything that can happen, and `history` plays a
   random series of those.
-- `invariants` and `promises` judge the result.
+- `invariants`, `promises` and `duties` judge the result, and `mutate` measures them.
 
     python -m simulation.backups --histories 100000
     python -m simulation.backups --show SEED

@@ -15,11 +15,12 @@ import msgspec
 from backup import keeper_files
 from backup.catalog import manifest as backup_manifest
 from backup.continuity.missing import FolderMemory
+from backup.local.store import LocalStore
 from backup.remote.encryption import Passphrases
 from etcd.changelog.auth import AuthState
 from simulation.backups import invariants, juju
 from simulation.backups.runner import Runner
-from simulation.backups.world import DAY, FOLDER, Killed, Violation, keys_of
+from simulation.backups.world import DAY, FOLDER, HOUR, Killed, Violation, keys_of
 from support.any_record import replace
 
 if TYPE_CHECKING:
@@ -29,7 +30,7 @@ ORDINARY = (
     *("write", "wait", "wait", "wait", "wait_days", "back_up", "verify", "pin", "unpin"),
     *("restore", "restore_by_id", "restore_slowly", "recover", "lose_disks", "replace_units"),
     *("restart", "lose_election", "move_leader", "toggle_copy", "set_retention", "change_auth"),
-    *("standby", "change_passphrase", "delete"),
+    *("wait_hours", "standby", "change_passphrase", "delete"),
 )
 """The events that must never make a guard fire."""
 FAULTS = (
@@ -37,8 +38,10 @@ FAULTS = (
     *("redeploy", "inherit", "inherit", "drill", "twin", "remove_other", "stop_production"),
     *("advice", "advice", "take_over", "toggle_remote", "damage", "repair", "alarm"),
     *("store_down", "store_read_only", "empty_store", "expire", "corrupt", "corrupt", "heal"),
-    "steal_key",
+    *("steal_key", "decay"),
 )
+CALM = {*ORDINARY, "redeploy", "inherit", "toggle_remote", "decay", "heal", "repair"} - {"delete"}
+"""The events that excuse no keeper from its duties."""
 # The fields of stored records that release 1.2 did not know.
 _NEW_FIELDS = ("last_write", "source_confirmed", "damage", "clusters", "retention", "earlier")
 _NEW_OBJECT = re.compile(r"\.\d+-\w{6}\.json$|/heartbeat-")
@@ -49,6 +52,7 @@ class Events(Runner):
     """Has a method `on_NAME` for each event."""
 
     saved: Any = None  # a snapshot of the machines
+    has_old_release = False
 
     # Ordinary events
 
@@ -58,6 +62,11 @@ class Events(Runner):
     def on_wait(self) -> None:
         self.world.write(2)
         self.poll_all(2, self.random.choice((60.0, *[self.world.app.options["interval"]] * 2)))
+
+    def on_wait_hours(self) -> None:
+        for _ in range(4):
+            self.world.write(self.random.choice((0, 1, 1)))
+            self.poll_all(1, HOUR)
 
     def on_wait_days(self) -> None:
         self.world.write(2)
@@ -161,6 +170,9 @@ class Events(Runner):
     def on_set_retention(self) -> None:
         world, before = self.world, self.world.app.options
         self.wait(0)
+        is_owner = world.is_calm and world.app.wrote_at > 0 and before["remote"]
+        recorded = is_owner and self.random.random() < 0.7
+        self.poll_all(recorded)
         self.configure(**self.draw_retention())
         for each in world.app.heir_of & world.promised.keys():
             backups, archive = world.promised[each]
@@ -169,10 +181,15 @@ class Events(Runner):
                 backups if same["retention"] else "",
                 archive if same["archive_retention"] else 0.0,
             )
+        self.poll_all(recorded)
+        for name in before if recorded else ():
+            for each in world.app.heir_of if before[name] != world.app.options[name] else ():
+                world.options_used[each][name] = {world.app.options[name]}
 
     def on_change_auth(self) -> None:
         cluster = self.world.app.cluster
         cluster.auth = AuthState(cluster.auth.revision + 1, self.random.random() < 0.7)
+        cluster.auth_changed_at = self.world.now
 
     def on_standby(self) -> None:
         if self.standby is None and self.world.app.options["remote"]:
@@ -326,6 +343,22 @@ class Events(Runner):
     def on_repair(self) -> None:
         self.world.app.cluster.damaged = frozenset()
 
+    def on_decay(self) -> None:
+        """Damage the newest local snapshot. Within its interval, another must replace it."""
+        world, machine = self.world, self.world.machine
+        store = LocalStore(machine.data_root)
+        for each in store.read_sound()[:1] if world.is_calm else ():
+            intact = each.path.read_bytes()
+            each.path.write_bytes(b"?" + intact[1:])
+            world.disturbed = True
+            self.poll_all(1, HOUR)
+            needed = not world.app.options["remote"] or machine.keeper.status.write_denial
+            if needed and not store.read_sound()[0].is_intact():
+                raise Violation(f"a damaged local snapshot is not replaced: {each.id}")
+            with contextlib.suppress(FileNotFoundError):
+                each.path.write_bytes(intact)
+            world.disturbed = False
+
     def on_alarm(self) -> None:
         self.on_lose_election()
         self.world.app.cluster.alarm = True
@@ -412,6 +445,7 @@ class Events(Runner):
         """Rewrite the folder as release 1.2 left it, perhaps after a namesake has taken it."""
         world = self.world
         world.log("EVENT release 1.2 wrote the folder")
+        world.disturbed = self.has_old_release = True
         if not self.faultless and self.random.random() < 0.5:
             self.on_redeploy()
             check, world.on_change = world.on_change, lambda *_: None

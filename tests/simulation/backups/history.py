@@ -7,8 +7,8 @@ import shutil
 from typing import TYPE_CHECKING
 
 from backup.catalog import write_access
-from simulation.backups import invariants, juju, promises, store
-from simulation.backups.events import FAULTS, ORDINARY, Events
+from simulation.backups import duties, invariants, juju, promises, store
+from simulation.backups.events import CALM, FAULTS, ORDINARY, Events
 from simulation.backups.world import CLOCK, DAY, HOUR, Violation, World
 
 if TYPE_CHECKING:
@@ -17,10 +17,14 @@ if TYPE_CHECKING:
 
     from simulation.backups.world import Snapshot
 
-Case = tuple[int, tuple[str, ...]]
-"""A seed, and the events to play instead of the seed's own, if any."""
-SHORT_RUN: tuple[Case, ...] = tuple((seed, ()) for seed in range(200))
-"""The histories that `make test` plays."""
+# How some of the histories begin, by seed modulo 8. Chance alone seldom gets that far.
+_OPENINGS = {
+    1: ("toggle_remote", "wait_hours"),
+    2: ("wait_hours", "inherit", "wait_days"),
+}
+
+SHORT_RUN = range(200)
+"""The seeds that `make test` plays."""
 
 
 def draw_script(seed: int) -> list[str]:
@@ -31,7 +35,9 @@ def draw_script(seed: int) -> list[str]:
     """
     r = random.Random(f"events {seed}")
     kinds = ["wait", *r.sample(ORDINARY, 3), *r.sample(ORDINARY if seed % 8 == 0 else FAULTS, 3)]
-    return [r.choice(kinds) for _ in range(r.randrange(2, 8))]
+    opening = _OPENINGS.get(seed % 8, ())
+    kinds += ["wait_hours", "set_retention"] if opening else []
+    return [*opening, *(r.choice(kinds) for _ in range(r.randrange(2, 8)))]
 
 
 class History(Events):
@@ -72,6 +78,7 @@ class History(Events):
                 self.save_machines()
             world.machine = r.choice(world.app.machines)
             world.log(f"EVENT {event}")
+            world.disturbed |= event not in CALM
             getattr(self, f"on_{event}")()
             world.write(r.choice((0, 0, 1, 3)))
             for _ in range(r.choice((0, 0, 1, 3))):
@@ -81,8 +88,13 @@ class History(Events):
                 invariants.check_latest(world, faultless=self.faultless)
             elif draw < 0.35:
                 invariants.check_recovery_point(world)
-        if r.random() < 0.4:
+            elif draw < 0.45:
+                invariants.check_named_backup(world)
+            if event == "corrupt":
+                invariants.check_damage_is_contained(world)
+        if r.random() < 0.3 or (world.is_calm and len(world.app.heir_of) > 1):
             self.converge()
+            self.settle()
         else:
             self.poll_all(1, world.app.options["interval"])
 
@@ -111,6 +123,23 @@ class History(Events):
             self.follow_advice(problem)
         raise Violation(f"backups do not resume: {problem}")
 
+    def settle(self) -> None:
+        """Check that the keepers do all their duties again, while more than a week passes."""
+        world = self.world
+        world.disturbed = False
+        if not world.is_calm:
+            return
+        world.log("EVENT a week passes")
+        interval = world.app.options["interval"]
+        for pause, writes in ((interval, 0), (8 * DAY, 1), (max(interval, 2 * HOUR), 1)):
+            world.write(writes)
+            self.poll_all(1, pause)
+            self.poll_all(1)
+        self.poll_all(1, 600.0)
+        duties.check_caught_up(world)
+        if not self.has_old_release:
+            duties.check_pruned(world)
+
     def check_archive_resumes(self) -> None:
         """Check that the newest changes can be restored within minutes, whatever the interval."""
         world = self.world
@@ -136,7 +165,10 @@ class History(Events):
         for machine in world.visit():
             status = machine.keeper.status
             only_redeployed = set(self.script) <= {*ORDINARY, "redeploy", "inherit"}
-            if only_redeployed and status.write_denial and machine.config.restored_from:
+            # Heartbeats are rare on a store that keeps them all, so an heir waits for hours.
+            waits = world.buckets["primary"].locked_for and "may still be" in status.write_denial
+            denied = status.write_denial and machine.config.restored_from and not waits
+            if only_redeployed and denied:
                 raise Violation(f"a restored cluster does not inherit: {status.write_denial}")
             if problem := status.problem_message(world.now) or status.copy_error:
                 return problem

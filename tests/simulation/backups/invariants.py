@@ -127,6 +127,45 @@ def check_recovery_point(world: World) -> None:
         raise Violation(f"a revision is restored with other data: {wanted}")
 
 
+def check_named_backup(world: World) -> None:
+    """Check that each way to name a backup restores that one."""
+    app, folder = world.machine.app, read_folder(world)
+    own = [name for name, each in folder.backups.items() if each.deployment == app.deployment]
+    if not (own and world.is_calm and app.options["remote"]):
+        return
+    wanted = world.random.choice(own)
+    for name in (wanted, wanted[-6:]):
+        try:
+            found = juju.choose_source(backup_id=name).source.id
+        except juju.REFUSALS as error:
+            found = str(error)
+        if found != wanted:
+            raise Violation(f"a name does not select its backup: {name}, {found}")
+
+
+def check_damage_is_contained(world: World) -> None:
+    """Check that an automatic recovery reaches the newest state that intact objects hold."""
+    app, bucket, folder = world.machine.app, world.buckets["primary"], read_folder(world)
+    if world.reverted or world.tied or bucket.down or not app.options["remote"]:
+        return
+    damaged = {name.rpartition("/")[2].partition(".")[0] for name in bucket.originals}
+    backups = {
+        name: each
+        for name, each in folder.backups.items()
+        if name not in damaged and each.cluster_id == app.cluster.id
+    }
+    segments = (each for name, each in folder.segments.items() if name not in bucket.originals)
+    states = promises.find_restorable(backups.values(), segments)
+    intact = max((each.revision for each in states), default=0)
+    # It waits for the operator without a verified backup, or if a manifest is unreadable.
+    may_wait = folder.verified.isdisjoint(backups) or any(".json" in n for n in bucket.originals)
+    if intact and (recovered := juju.recover()):
+        if recovered[1].state.revision < intact:
+            raise Violation(f"damage costs intact data: {recovered[1].state} for {intact}")
+    elif not may_wait:
+        raise Violation("damage prevents an automatic recovery")
+
+
 # Changes to a store
 
 

@@ -125,12 +125,12 @@ def applied(mutant: Mutant, functions: list[types.FunctionType]) -> Generator[No
             function.__code__ = code
 
 
-def _play(root: pathlib.Path, case: history.Case) -> tuple[str, list[str]]:
+def _play(root: pathlib.Path, seed: int) -> tuple[str, list[str]]:
     """Return a history's violation, or "", and its trace."""
     trace: list[str] = []
     signal.setitimer(signal.ITIMER_VIRTUAL, _CPU_LIMIT)
     try:
-        return history.play(root, *case, trace=trace), trace
+        return history.play(root, seed, trace=trace), trace
     finally:
         signal.setitimer(signal.ITIMER_VIRTUAL, 0)
 
@@ -140,7 +140,7 @@ def _hang(*_: object) -> None:
 
 
 def _record_baseline(root: pathlib.Path, paths: set[str]) -> dict[tuple[str, int], list]:
-    """Return the histories that reach each line without a violation, each with its trace."""
+    """Return the histories that reach each line, each with its trace."""
     reaching = collections.defaultdict(list)
     lines: set[tuple[str, int]] = set()
 
@@ -150,22 +150,24 @@ def _record_baseline(root: pathlib.Path, paths: set[str]) -> dict[tuple[str, int
         lines.add((frame.f_code.co_filename, frame.f_lineno))
         return follow
 
-    for case in history.SHORT_RUN:
+    for seed in history.SHORT_RUN:
         lines.clear()
         sys.settrace(follow)
-        violation, trace = _play(root, case)
+        violation, trace = _play(root, seed)
         sys.settrace(None)
-        for line in () if violation else lines:
-            reaching[line].append((case, trace))
+        if violation:
+            sys.exit(f"Seed {seed} fails without a mutant: {violation}")
+        for line in lines:
+            reaching[line].append((seed, trace))
     return reaching
 
 
 def _judge(root: pathlib.Path, cases: list, killers: collections.Counter) -> str:
     verdict = "silent"
-    for case, expected in sorted(cases, key=lambda each: -killers[each[0]]):
-        violation, trace = _play(root, case)
+    for seed, expected in sorted(cases, key=lambda each: -killers[each[0]]):
+        violation, trace = _play(root, seed)
         if violation:
-            killers[case] += 1
+            killers[seed] += 1
             return "killed"
         verdict = verdict if trace == expected else "survives"
     return verdict

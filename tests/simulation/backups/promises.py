@@ -29,6 +29,7 @@ class Folder(NamedTuple):
     backups: dict[str, Snapshot]
     pinned: set[str]
     segments: dict[str, Changes]
+    verified: set[str]
 
 
 def read_document(bucket: Bucket, stem: str) -> bytes | None:
@@ -40,7 +41,7 @@ def read_document(bucket: Bucket, stem: str) -> bytes | None:
 
 def read_folder(world: World, bucket: Bucket, folder: str) -> Folder:
     """Return what a folder holds. Damage counts only where a listing shows it."""
-    found, place = Folder({}, set(), {}), f"{folder}/snapshots/"
+    found, place = Folder({}, set(), {}, set()), f"{folder}/snapshots/"
     for name, (content, _) in bucket.objects.items():
         backup_id = name.removeprefix(place).removesuffix(".json")
         if name.startswith(f"{folder}/archive/") and name.endswith(".seg"):
@@ -57,6 +58,7 @@ def read_folder(world: World, bucket: Bucket, folder: str) -> Folder:
                 size = len(bucket.objects[place + manifest.file][0])
                 if size == manifest.stored_size and not manifest.doubt:
                     found.backups[backup_id] = world.snapshots[backup_id]
+                    found.verified.update([backup_id] if manifest.verified_at else ())
     order = sorted(found.backups.items(), key=lambda b: (b[1].state.number, b[1].taken_at, b[0]))
     return found._replace(backups=dict(order[::-1]))
 

@@ -16,8 +16,8 @@ from cluster.model.generation import Generation, Source, SourceDetail, Survivor
 from keeper.backups.scheduler import BackupScheduler
 from keeper.local_snapshots import LocalSnapshots, SnapshotPaths
 from keeper.standby.tasks import StandbyTasks
-from simulation.backups import etcd, invariants, juju
-from simulation.backups.world import FOLDER, HOUR, Application, Killed, Machine, Violation
+from simulation.backups import duties, etcd, invariants, juju
+from simulation.backups.world import DAY, FOLDER, HOUR, Application, Killed, Machine, Violation
 from support.any_record import replace
 
 if TYPE_CHECKING:
@@ -52,6 +52,7 @@ class Runner:
         with self.surviving():
             if machine.keeper is None:
                 self._start_keeper(machine)
+            before = duties.find_last_backup(world)
             machine.keeper.step()
             status = machine.keeper.status
             world.log(f"polled: {status.role} {status.write_denial or status.error}")
@@ -60,12 +61,17 @@ class Runner:
                 raise Violation(f"a guard fires without a fault: {problem}")
             if status.vanished and not (world.tampered_at or world.skewed or world.reverted):
                 raise Violation(f"a deletion by the charm raises an alarm: {status.vanished}")
-            if status.write_denial or not machine.config.remote or r.random() < 0.05:
+            if world.is_calm:
+                duties.check_poll(world, before)
+            local = status.write_denial or not machine.config.remote or machine.has_snapshots
+            if local or r.random() < 0.05:
                 self._poll_local_snapshots(machine)
             if world.on_request is None and r.random() < 0.05:
                 invariants.check_health(world)
             if machine.archiver and (eager or r.random() < 0.8):
                 machine.archiver.step()
+                if world.is_calm and machine.archiver:
+                    duties.check_archiver_step(world)
                 settled = world.now - world.tampered_at > 2 * HOUR or not world.tampered_at
                 if settled and world.on_request is None and r.random() < 0.05:
                     invariants.check_archive_claim(world)
@@ -82,19 +88,28 @@ class Runner:
     def _poll_local_snapshots(self, machine: Machine) -> None:
         """Poll in the machine's time slot, and check that it has snapshots if it needs them."""
         world, app, store = self.world, machine.app, LocalStore(machine.data_root)
-        while not local_policy.may_start(
-            app.machines.index(machine), len(app.machines), etcd.HOST.clock.time()
-        ):
+        place = app.machines.index(machine), len(app.machines)
+        while not local_policy.may_start(*place, etcd.HOST.clock.time()):
+            if self.random.random() < 0.1:
+                before = store.read()
+                machine.local_snapshots.poll()
+                if any(each.id not in {s.id for s in before} for each in store.read()):
+                    raise Violation("a local snapshot is taken in another member's time slot")
             world.now += 5
-        before = len(store.read())
+        before = store.read_sound()
         machine.local_snapshots.poll()
+        kept = store.read_sound()
+        machine.has_snapshots = bool(kept)
+        if kept != before:
+            world.log(f"local snapshots: {[each.id for each in kept]}")
+        if world.is_calm:
+            duties.check_local_poll(world, before, kept)
         needed = machine.keeper.status.write_denial or not app.options["remote"]
         if not needed or app.restoring or app.cluster.blocked:
             return
-        kept = store.read()
         if not kept or kept[0].manifest.cluster_id != app.cluster.id:
             raise Violation("nothing protects the data while the remote gets no backups")
-        if len(kept) < min(before, local_policy.COUNT):
+        if len(kept) < min(len(before), local_policy.COUNT):
             raise Violation("retention deletes a local snapshot that it keeps")
 
     def poll_all(self, rounds: int, pause: float = 60.0) -> None:
@@ -188,6 +203,8 @@ class Runner:
         app = before.app
         app.options = app.options | changes
         world.deployments[app.generation.token] = app
+        for name, value in app.options.items():
+            world.options_used.setdefault(app.deployment, {}).setdefault(name, set()).add(value)
         for _ in world.visit(app.machines):
             juju.configure_keeper()
         world.machine = before
@@ -319,5 +336,5 @@ class Runner:
         rules = ("last=1", "last=2", "last=4", "last=2 daily=2", "hourly=2 weekly=2", "age=2d")
         return {
             "retention": self.random.choice(rules),
-            "archive_retention": self.random.choice((HOUR, 72 * HOUR)),
+            "archive_retention": self.random.choice((HOUR, HOUR, 72 * HOUR, 30 * DAY)),
         }

@@ -86,6 +86,8 @@ def _in_memory(method: Callable, otherwise: Callable) -> Callable:
 
     def call(file: StateFile, *args: object) -> Any:
         path = str(file.path)
+        if method is _load and path.endswith("/manifest.json"):
+            return Manifest.from_json(file.path.read_text())  # This remembers its results.
         if "/data/" in path or "/work-" in path or path.endswith("/uploads"):
             return otherwise(file, *args)
         name = path[path.rfind("/", 0, path.rfind("/")) :]

@@ -12,6 +12,7 @@ from backup.remote.encryption import Encryption
 from backup.remote.error_map import Kind, RemoteError
 from backup.remote.settings import RemoteSettings
 from keeper import host
+from simulation.backups import duties
 from simulation.backups.world import CLOCK
 
 if TYPE_CHECKING:
@@ -182,6 +183,8 @@ class Remote:
         if self._bucket.keys.get(self._place + name, "") == key:
             self._check_unlocked(name)
         CLOCK.world.on_change("put", self._place + name, self._bucket)
+        if CLOCK.world.is_calm:
+            duties.check_put(CLOCK.world, self._place + name, data, self._bucket)
         self._bucket.keys[self._place + name] = key
         objects[self._place + name] = data, CLOCK.world.now
 

@@ -43,6 +43,7 @@ class State:
     number: int
     revision: int
     parent: State | None = dataclasses.field(repr=False)
+    written_at: float = dataclasses.field(default=0.0, repr=False)
 
     def at(self, revision: int) -> State | None:
         """Return the state that this one had at a revision, or None."""
@@ -107,6 +108,7 @@ class Cluster:
     head: State
     compacted: int = 0
     auth: AuthState = AuthState(1, False)  # noqa: RUF009 - it is immutable
+    auth_changed_at: float = 0.0
     leader: int = 0
     key: KeyValue | None = None
     leases: dict[int, str] = dataclasses.field(default_factory=dict)
@@ -171,6 +173,7 @@ class Machine:
     suspended: float = 0.0
     keeper: Any = None
     local_snapshots: Any = None
+    has_snapshots: bool = False
     archiver: Any = None
     tasks: dict[Any, Callable[[], None]] = dataclasses.field(default_factory=dict)
 
@@ -192,9 +195,11 @@ class World:
         unwanted: the backups that the operator asked to delete.
         replaced_at: when a restore replaced each cluster.
         promised: the retention options under which each deployment's backups are kept.
+        options_used: the values of each deployment's options that an heir may still apply.
         reverted: an application has gone back in time.
         skewed: a clock has been wrong.
         corrupted: an object has been damaged.
+        disturbed: another fault has happened, and the keepers may not have recovered from it.
         tampered_at: when something last took objects from a store, or damaged one.
         commanding: an operator's command is running.
     """
@@ -214,7 +219,9 @@ class World:
         self.unwanted: set[str] = set()
         self.replaced_at: dict[int, float] = {}
         self.promised: dict[int, tuple[str, float]] = {}
+        self.options_used: dict[int, dict[str, set]] = {}
         self.reverted = self.skewed = self.corrupted = self.commanding = False
+        self.disturbed = False
         self.tampered_at = 0.0
         self.app: Application
         self.other: Application | None = None
@@ -225,6 +232,12 @@ class World:
     def log(self, text: str) -> None:
         if self.trace is not None:
             self.trace.append(f"{self.now - START:8.0f} {self.machine.name} {text}")
+
+    @property
+    def is_calm(self) -> bool:
+        """Whether no fault, present or past, excuses a keeper from its duties."""
+        lasting = self.reverted or self.skewed or self.tampered_at or self.tied
+        return not (self.disturbed or lasting or self.known_damaged)
 
     @property
     def running(self) -> list[Machine]:
@@ -254,7 +267,8 @@ class World:
     def write(self, count: int = 1, cluster: Cluster | None = None) -> None:
         cluster = cluster or self.app.cluster
         for _ in range(0 if cluster.alarm or cluster.blocked else count):
-            cluster.head = State(self.next_number(), cluster.head.revision + 1, cluster.head)
+            head = cluster.head
+            cluster.head = State(self.next_number(), head.revision + 1, head, self.now)
 
     def end_lease(self, cluster: Cluster, lease: int) -> None:
         cluster.leases.pop(lease, None)

@@ -14,7 +14,10 @@ BLOCK = 100
 
 @pytest.mark.parametrize(
     "first",
-    [0, 100, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(200, 1000, BLOCK))],
+    [
+        pytest.param(seed, marks=() if seed in history.SHORT_RUN else pytest.mark.slow)
+        for seed in range(0, 1000, BLOCK)
+    ],
 )
 def test_random_histories_keep_invariants(first):
     with seams.installed() as root:
@@ -35,3 +38,9 @@ def test_second_application_leaves_the_folder_alone(script):
     with seams.installed() as root:
         found = {seed: history.play(root, seed, script) for seed in range(10)}
     assert not {seed: why for seed, why in found.items() if why}
+
+
+def test_expired_backup_on_a_locked_store_is_not_copied_again():
+    with seams.installed() as root:
+        script = ("back_up", "replace_units", "interrupt", "wait", "wait", "back_up", "wait")
+        assert history.play(root, 659, script) == ""

@@ -1,0 +1,182 @@
+"""What the keepers must do, and must not do, while no fault excuses them.
+
+`invariants` and `promises` say that nothing is lost. A keeper that did nothing, or did everything
+in each poll, would keep most of those. These checks apply only while `World.is_calm`.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from backup.catalog import write_access
+from backup.catalog.manifest import Manifest
+from backup.local import policy as local_policy
+from simulation.backups import promises
+from simulation.backups.world import DAY, HOUR, WEEK, Violation
+
+if TYPE_CHECKING:
+    from backup.local.store import LocalSnapshot
+    from simulation.backups.store import Bucket
+    from simulation.backups.world import Snapshot, World
+
+_SLACK = 120.0  # seconds that pass within a round of polls
+
+
+def _require(holds: object, violation: str, detail: object = "") -> None:
+    if not holds:
+        raise Violation(f"{violation}: {detail}")
+
+
+# After each poll
+
+
+def find_last_backup(world: World) -> Snapshot | None:
+    """Return the last backup of the running machine's cluster that its folder has."""
+    app, objects = world.machine.app, world.buckets["primary"].objects
+    for name, each in reversed(world.snapshots.items()):
+        stored = f"{app.options['folder']}/snapshots/{name}.json" in objects
+        if stored and each.cluster_id == app.cluster.id:
+            return each
+    return None
+
+
+def check_poll(world: World, before: Snapshot | None) -> None:
+    """Check a step of the scheduler. `before` was the last backup when that began."""
+    machine, app = world.machine, world.machine.app
+    status, taken = machine.keeper.status, find_last_backup(world) is not before
+    if status.write_denial and app.heir_of == {app.deployment} and world.snapshots:
+        advised = (
+            "restore time=latest" in status.write_denial or app.model not in machine.config.folder
+        )
+        _require(advised, "a namesake is not offered the backups", status.write_denial)
+    if status.role != "holder" or status.write_denial:
+        _require(not taken, "a unit that is not elected takes a backup")
+        _require(status.role == "blind" or not machine.archiver, "a second archiver runs")
+        return
+    _check_schedule(world, before, app.options["interval"], "backup", taken=taken)
+    _require(bool(machine.archiver) == bool(app.options["archive_interval"]), "no archiver runs")
+    bucket = world.buckets["primary"]
+    if before and not bucket.locked_for:
+        _, at = bucket.objects.get(f"{machine.config.folder}/snapshots/heartbeat.json", (b"", 0.0))
+        _require(world.now < at + write_access.HEARTBEAT + _SLACK, "the owner sends no heartbeat")
+
+
+def _check_schedule(
+    world: World, last: Snapshot | None, interval: float, what: str, *, taken: bool
+) -> None:
+    """Check that a backup is taken in each interval with a change, once a day, and no oftener."""
+    app, cluster = world.machine.app, world.machine.app.cluster
+    if last is None:
+        _require(taken, f"the first {what} is not taken")
+        return
+    changes = [each.written_at for each in cluster.head.since(last.state.revision)[:1]]
+    changes += [cluster.auth_changed_at] * (cluster.auth != last.auth)
+    due = min([last.taken_at + DAY, *changes])
+    if not taken:
+        _require(world.now < due + interval + _SLACK, f"a {what} is overdue")
+    elif not (app.options["archive_interval"] and cluster.auth_changed_at):
+        early = world.now < max(due, last.taken_at + 0.9 * interval)
+        _require(not early, f"a {what} is taken for no reason")
+
+
+def check_local_poll(world: World, before: list[LocalSnapshot], now: list[LocalSnapshot]) -> None:
+    """Check a poll for local snapshots, given the intact ones before it and after it."""
+    machine, app = world.machine, world.machine.app
+    status = machine.keeper.status
+    taken, deleted = ([s for s in a if s not in b] for a, b in ((now, before), (before, now)))
+    if app.restoring:
+        _require(not taken and not deleted, "local snapshots change during a restore")
+    elif app.options["remote"] and not status.write_denial:
+        old = [s for s in before if status.verified_id and world.now > s.manifest.taken_at + WEEK]
+        _require(not taken and deleted == old, "local snapshots ignore the remote's backups")
+    elif not app.cluster.blocked:
+        last = next((world.snapshots[each.id] for each in before), None)
+        last = last if last and last.cluster_id == app.cluster.id else None
+        _check_schedule(world, last, HOUR, "local snapshot", taken=bool(taken))
+        # The first snapshot after a restore replaces none.
+        kept = [*taken, *before][: local_policy.COUNT if taken and last else None]
+        _require(now == kept, "the wrong local snapshots are kept")
+
+
+def check_archiver_step(world: World) -> None:
+    """Check that the archiver has stored every change."""
+    app = world.machine.app
+    place, objects = f"{app.options['folder']}/archive/", world.buckets["primary"].objects
+    segments = (world.files[each] for name, (each, _) in objects.items() if _is_in(place, name))
+    backup = find_last_backup(world)
+    stored = [backup and backup.state, *(each.state for each in segments)]
+    _require(app.cluster.head in stored, "the archive lacks a change", app.cluster.head)
+
+
+def _is_in(place: str, name: str) -> bool:
+    return name.startswith(place) and name.endswith(".seg")
+
+
+def check_put(world: World, name: str, data: bytes, bucket: Bucket) -> None:
+    """Check that an object is written for a reason."""
+    content, at = bucket.objects.get(name, (None, 0.0))
+    if bucket.keys.get(name, "") != bucket.settings.passphrases.current:
+        content = None
+    if content == data and not world.commanding and world.now < at + HOUR:
+        _require(
+            not name.endswith(("owner.json", ".pin.json")), "an object is written again", name
+        )
+    snapshot = world.snapshots.get(name.rpartition("/")[2].removesuffix(".json"))
+    if snapshot and bucket is world.buckets["copy"]:
+        verified = Manifest.from_json(data.decode()).verified_at
+        _require(verified and not content, "a copy is unverified or needless", name)
+
+
+# Once the keepers have had time
+
+
+def check_caught_up(world: World) -> None:
+    """Check that the newest backups are verified, and that the secondary remote has it all."""
+    app = world.app
+    folder, copies = (_read(world, each) for each in ("primary", "copy"))
+    newest = list(folder.backups)[: app.options.get("verify_every", 1)]
+    _require(folder.verified.intersection(newest), "backups are not verified", newest)
+    objects = world.buckets["primary"].objects
+    for each in () if world.buckets["primary"].locked_for else folder.pinned & {*folder.backups}:
+        _, at = objects[f"{app.options['folder']}/snapshots/{each}.pin.json"]
+        _require(world.now < at + DAY, "a pin is left to the store's expiry rule", each)
+    if not app.options["copy"]:
+        return
+    wanted = {name for name, each in folder.backups.items() if each.deployment == app.deployment}
+    wanted &= folder.verified & {*newest, *folder.pinned}
+    _require(wanted <= copies.backups.keys(), "a backup has no copy", wanted)
+    unequal = (folder.pinned ^ copies.pinned) & folder.backups.keys() & copies.backups.keys()
+    _require(not unequal or world.buckets["copy"].locked_for, "a copy has another pin", unequal)
+    states = promises.find_restorable(copies.backups.values(), copies.segments.values())
+    archived = app.cluster.head in states or not app.options["archive_interval"]
+    _require(archived, "the archive has no copy")
+    status = next(m.keeper.status for m in app.machines if m.keeper.status.role == "holder")
+    _require(status.copies, "the status lacks the copies")
+
+
+def check_pruned(world: World) -> None:
+    """Check that nothing outlasts its retention, over a week after the last restore."""
+    app = world.app
+    inherited = [world.options_used[each] for each in app.heir_of - {app.deployment}]
+    rules, periods = (
+        {app.options[name]}.union(*(each[name] for each in inherited))
+        for name in ("retention", "archive_retention")
+    )
+    for place in ("primary", "copy")[: 1 + (app.options["copy"] and not inherited)]:
+        folder = _read(world, place)
+        if world.buckets[place].locked_for or (folder.segments and max(periods) > WEEK):
+            continue
+        backups = {n: b for n, b in folder.backups.items() if n not in folder.pinned}
+        # Pruning comes before the verification of the backup that it follows.
+        kept = set([each for each in backups if each in folder.verified][:2])
+        kept.update(*(promises.select_kept(each, backups, world.now) for each in rules))
+        left = [each for name, each in backups.items() if name not in kept]
+        # The archive needs a backup from before its period, which may just have advanced.
+        bases = [b for b in left if folder.segments and b.cluster_id == app.cluster.id][:2]
+        _require(left == bases, "an expired backup stays", left)
+        old = [s for s in folder.segments.values() if s.header.cluster_id != app.cluster.id]
+        _require(not old, "an expired segment stays", old)
+
+
+def _read(world: World, place: str) -> promises.Folder:
+    return promises.read_folder(world, world.buckets[place], world.app.options["folder"])
