@@ -155,11 +155,13 @@ def modes() -> Iterator[str]:
 
 def keeper_tasks() -> Iterator[str]:
     """Yield a table of the keeper's tasks, and the roles in which each runs."""
+    import descriptions
+
     from cluster.modes.table import TASKS
 
     yield "## Keeper tasks"
     rows = (
-        (f"`{name}`", task.job, name_stages([each.value for each in task.stages]))
+        (f"`{name}`", descriptions.TASKS[name], name_stages([each.value for each in task.stages]))
         for name, task in TASKS.items()
     )
     yield table(("Task", "Job", "Runs in"), rows)
@@ -235,9 +237,9 @@ def options() -> Iterator[str]:
 
 def statuses() -> Iterator[str]:
     """Yield a section for each status reason."""
-    from cluster.status import reasons
+    import status_reasons
 
-    for key, reason in reasons.REASONS.items():
+    for key, reason in status_reasons.REASONS.items():
         yield f"## {key}"
         yield "\n".join(("```text", *reason.messages, "```"))
         response = re.sub(r"^It ", "The charm ", reason.charm)

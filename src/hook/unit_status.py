@@ -37,7 +37,7 @@ class UnitStatus(msgspec.Struct, frozen=True):
     """A unit status. This is a stored record.
 
     Attributes:
-        reason: the key in `cluster.status.reasons`, for metrics and `health`. It may be empty.
+        reason: the public reason key, for metrics and `health`. It may be empty.
         status: `active`, `waiting`, `maintenance` or `blocked`.
         advisories: those that only a full reconcile can find.
     """

@@ -11,6 +11,7 @@ import types
 import charm_context
 import ops
 import pytest
+import status_reasons
 from charm_context import state
 from ops import testing
 
@@ -19,7 +20,6 @@ from backup import keeper_files
 from cluster import plan
 from cluster.model.view import Disk, Etcd, Service
 from cluster.plan import Plan
-from cluster.status import reasons
 from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import Stamp
 from etcd.release import install
@@ -302,7 +302,7 @@ def test_conflicting_timing_options_block_unit(context: testing.Context):
     assert isinstance(after.unit_status, testing.BlockedStatus)
     assert "election-timeout=100" in after.unit_status.message
     assert keeper_files.REASON.read() == "configuration"
-    assert keeper_files.REASON.read() in reasons.REASONS
+    assert keeper_files.REASON.read() in status_reasons.REASONS
 
 
 def test_missing_certificates_set_waiting_status(context: testing.Context):

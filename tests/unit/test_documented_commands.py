@@ -86,10 +86,12 @@ def find_advice() -> Iterator[tuple[str, str]]:
     alerts = re.sub(r"{{.*?}}", VALUE, (ROOT / "src/cos/alerts.yaml").read_text())
     for found in re.findall(r"`([^`]*)`", re.sub(r"\s+", " ", alerts)):
         yield "cos/alerts.yaml", found
-    for path, source in SOURCE.items():
+    modules = {str(path.relative_to(ROOT / "src")): text for path, text in SOURCE.items()}
+    modules["status_reasons.py"] = (ROOT / "scripts/status_reasons.py").read_text()
+    for name, source in modules.items():
         if not re.search(r"juju_run|wording|(?m:^[^#]*[\"'].*`)", source):
             continue
-        tree, name = ast.parse(source), str(path.relative_to(ROOT / "src"))
+        tree = ast.parse(source)
         docstrings = {ast.unparse(n.value) for n in ast.walk(tree) if is_docstring(n)}
         messages = (text for text in texts(tree) if repr(text) not in docstrings)
         quoted = (found for text in messages for found in re.findall(r"`([^`]*)`", text))
@@ -170,10 +172,10 @@ PREVIEWS = {
 FINAL = {
     "remove-unit --force": {
         "cluster/analysis/wording.py",  # with quorum, for a unit without data, or after a preview
-        "cluster/status/reasons.py",
+        "status_reasons.py",
         "commands/recovery/recover_preview.py",
     },
-    "remove-application": {"cluster/status/reasons.py"},  # only if all data is lost
+    "remove-application": {"status_reasons.py"},  # only if all data is lost
     "leader compact": {"cluster/maintenance/messages.py"},  # only if the database is full
     "delete-backup": set(),
     "rm -r": {"hook/advisories.py"},
@@ -222,9 +224,8 @@ def test_hazardous_advice_is_detected(command: str):
 
 
 def test_only_one_module_builds_commands():
-    """`reasons.py` has the text of a page of the manual."""
     found = {path.name for path, text in SOURCE.items() if re.search("juju run [^-]", text)}
-    assert found == {"juju_run.py", "reasons.py"}
+    assert found == {"juju_run.py"}
     assert set(juju_run.SLOW) <= ACTIONS.keys()
 
 

@@ -46,14 +46,6 @@ class Modes:
         return mode.stage in self.stages and self.paused is not (WAITS if mode.paused else ONLY)
 
 
-class TaskModes(Modes):
-    """A task of the keeper. `job` describes it in the manual. No task stops for a pause."""
-
-    def __init__(self, job: str, *stages: Stage) -> None:
-        super().__init__(*stages, paused=RUNS)
-        self.job = job
-
-
 def _all_but(*stages: Stage) -> list[Stage]:
     return [each for each in Stage if each not in stages]
 
@@ -70,51 +62,29 @@ PHASES = {
 
 _WITH_MEMBER = _all_but(STANDBY, REPLACED)
 TASKS = {
-    "backups": TaskModes(
-        "Takes scheduled backups. Starts `verification` and `secondary-copy` for them, and "
-        "`archiver` and `archive-outbox` for uploads to the change archive.",
-        OWN,
-        TAKEOVER,
-    ),
-    "local-snapshots": TaskModes("Takes and prunes local snapshots.", OWN, TAKEOVER),
-    "maintenance": TaskModes(
-        "Limits history, defragments, and recovers from NOSPACE. During a pause, it only reports "
-        "what it would do. Starts `key-scan` to name the largest prefixes.",
-        OWN,
-    ),
-    "disk-space": TaskModes(
-        "Notices a filling disk, and has etcd release its write-ahead log.", OWN
-    ),
-    "monitor": TaskModes("Notices alarms and lost members between hooks.", *Stage),
-    "stall-watchdog": TaskModes("Notices a hung member.", *_WITH_MEMBER),
-    "data-watchdog": TaskModes("Notices diverged data.", *_WITH_MEMBER),
-    "auth-watch": TaskModes("Notices that authentication was enabled or disabled.", *_WITH_MEMBER),
-    "size-recorder": TaskModes(
-        "Records the size and the revision, for `usage` and `undelete`.", *_WITH_MEMBER
-    ),
-    "disk-watch": TaskModes("Names a slow disk in the status.", *_WITH_MEMBER),
-    "crash-watch": TaskModes("Records the crashes of etcd.", *_WITH_MEMBER),
-    "fencing": TaskModes("Stops this member if the cluster is restored without it.", *Stage),
-    "metrics-port": TaskModes("Starts `metrics`, which serves metrics on this machine.", *Stage),
-    "remote-metrics-port": TaskModes(
-        "Starts `remote-metrics`, which serves other machines.", *Stage
-    ),
-    "hook-trigger": TaskModes("Triggers a hook when a task has found something.", *Stage),
-    "task-report": TaskModes("Reports failing tasks to the charm.", *Stage),
-    "standby-archive": TaskModes("Downloads the primary's changes.", STANDBY, PROMOTION),
-    "standby-backups": TaskModes(
-        "Downloads and verifies the primary's backups.", STANDBY, PROMOTION
-    ),
-    "standby-fencing": TaskModes("Stops this member when the standby is promoted.", OWN, REPLACED),
-    "standby-fencing-copy": TaskModes(
-        "Looks for a promotion on the second remote.", OWN, REPLACED
-    ),
-    "standby-update": TaskModes(
-        "Sends revocations and new signing keys to the standby. The remote must allow overwrites.",
-        OWN,
-        REPLACED,
-    ),
+    "backups": Modes(OWN, TAKEOVER, paused=RUNS),
+    "local-snapshots": Modes(OWN, TAKEOVER, paused=RUNS),
+    "maintenance": Modes(OWN, paused=RUNS),
+    "disk-space": Modes(OWN, paused=RUNS),
+    "monitor": Modes(*Stage, paused=RUNS),
+    "stall-watchdog": Modes(*_WITH_MEMBER, paused=RUNS),
+    "data-watchdog": Modes(*_WITH_MEMBER, paused=RUNS),
+    "auth-watch": Modes(*_WITH_MEMBER, paused=RUNS),
+    "size-recorder": Modes(*_WITH_MEMBER, paused=RUNS),
+    "disk-watch": Modes(*_WITH_MEMBER, paused=RUNS),
+    "crash-watch": Modes(*_WITH_MEMBER, paused=RUNS),
+    "fencing": Modes(*Stage, paused=RUNS),
+    "metrics-port": Modes(*Stage, paused=RUNS),
+    "remote-metrics-port": Modes(*Stage, paused=RUNS),
+    "hook-trigger": Modes(*Stage, paused=RUNS),
+    "task-report": Modes(*Stage, paused=RUNS),
+    "standby-archive": Modes(STANDBY, PROMOTION, paused=RUNS),
+    "standby-backups": Modes(STANDBY, PROMOTION, paused=RUNS),
+    "standby-fencing": Modes(OWN, REPLACED, paused=RUNS),
+    "standby-fencing-copy": Modes(OWN, REPLACED, paused=RUNS),
+    "standby-update": Modes(OWN, REPLACED, paused=RUNS),
 }
+"""The keeper's tasks. None stops for a pause. `scripts/descriptions.py` says what each does."""
 
 
 def describe_refusal(

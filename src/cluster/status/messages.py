@@ -1,7 +1,7 @@
 """The message for `juju status` in each state of the cluster.
 
 A message puts the important part first, and aims to fit in 120 characters. Every message must also
-be listed in `reasons.REASONS`.
+be listed in `scripts/status_reasons.py`.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from cluster.model.mode import Operation, Role, Stage
 from cluster.model.takeover_record import TakeoverPhase
 from cluster.model.view import Fault, Service, View
 from cluster.rules import alarms, bootstrap, join, leave, restore, stalls
-from cluster.status import degraded, reasons, takeover
+from cluster.status import degraded, takeover
 from cluster.upgrade import direct_switch, rollout
 from values import juju_run
 
@@ -37,7 +37,7 @@ _PASSES = 6
 
 
 class State(enum.Enum):
-    """The cluster states that the planner reports. Each value is a key of `reasons.REASONS`."""
+    """The cluster states that the planner reports. Each value is a public reason key."""
 
     INSTALLING = "installing"
     BOOTSTRAPPING = "founding"
@@ -75,8 +75,21 @@ class State(enum.Enum):
     @property
     def status(self) -> str:
         """The Juju status: active, waiting, maintenance or blocked."""
-        return reasons.REASONS[self.value].status
+        return next((status for status, states in _UNBLOCKED.items() if self in states), "blocked")
 
+
+_UNBLOCKED = {
+    "active": (State.HEALTHY, State.STANDBY, State.TAKEOVER_SERVING),
+    "waiting": (
+        *(State.BOOTSTRAPPING, State.JOINING, State.DEGRADED, State.FENCED),
+        *(State.AWAITING_REMOTE, State.STANDBY_WAITING),
+    ),
+    "maintenance": (
+        *(State.INSTALLING, State.UPGRADING, State.RESTORING, State.ROLLED_BACK),
+        *(State.RECOVERING, State.LEAVING, State.TAKEOVER),
+    ),
+}
+"""The states that do not need the operator, by their Juju status."""
 
 Status = tuple[State, str]
 

@@ -68,7 +68,7 @@ class BackupProblem(msgspec.Struct, frozen=True):
     Attributes:
         waiting: another application has yet to respond, so the operator has nothing to fix.
         transient: the problem can clear at any time, without a Juju event.
-        reason: the key in `cluster.status.reasons`.
+        reason: the public reason key.
     """
 
     message: str

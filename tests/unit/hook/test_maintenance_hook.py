@@ -8,6 +8,7 @@ import re
 import types
 
 import pytest
+import status_reasons
 import yaml
 
 from cluster.analysis import conflicts
@@ -26,7 +27,6 @@ from cluster.model.role_record import RoleRecord
 from cluster.model.rotation_record import Rotation
 from cluster.model.upgrade_record import Upgrade, UpgradePhase
 from cluster.model.view import Alarm, Disk, Etcd, Member, RestartLock, Unit
-from cluster.status import reasons
 from hook import advisories, maintenance
 from hook.context.settings import Settings, SettingsError
 from hook.context.unit import Observation
@@ -83,7 +83,7 @@ def test_stopped_nospace_recovery_blocks_the_unit(amend, report):
     assert raises_quota == (
         report.state not in (MaintenanceState.NO_DISK_SPACE, MaintenanceState.STALLED)
     )
-    listed = reasons.REASONS[status.reason].messages
+    listed = status_reasons.REASONS[status.reason].messages
     assert any(fnmatch.fnmatch(status.message, each.replace("…", "*")) for each in listed)
 
 

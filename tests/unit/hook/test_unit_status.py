@@ -5,12 +5,12 @@ from __future__ import annotations
 import fnmatch
 
 import pytest
+import status_reasons
 
 import errors
 from backup import keeper_files
 from cluster import plan
 from cluster.plan import Plan
-from cluster.status import reasons
 from hook import unit_status
 from hook.backups.manager import BackupProblem
 from hook.certificates.manager import CertificateStatus
@@ -43,7 +43,7 @@ OPTIONS = BackupProblem("etcd cannot start with it", reason="configuration")
 )
 def test_most_serious_problem_wins(plan, trust, problem, reason, status, sentence):
     assert unit_status.choose_status(plan, trust, problem) == UnitStatus(reason, status, sentence)
-    assert reason in reasons.REASONS
+    assert reason in status_reasons.REASONS
 
 
 def test_reason_key_is_saved_unless_machine_has_foreign_etcd():
@@ -66,7 +66,9 @@ def test_reason_key_is_saved_unless_machine_has_foreign_etcd():
 def test_disk_errors_match_documented_status(error):
     """A reader of the status reference picks the most specific pattern that matches."""
     found = unit_status.from_error(error)
-    rows = [(key, each) for key, reason in reasons.REASONS.items() for each in reason.messages]
+    rows = [
+        (key, each) for key, reason in status_reasons.REASONS.items() for each in reason.messages
+    ]
     fit = [row for row in rows if fnmatch.fnmatch(found.message, row[1].replace("…", "*"))]
     closest = max(fit, key=lambda row: len(row[1]))
     assert closest[0] == found.reason and closest[1] != "…"

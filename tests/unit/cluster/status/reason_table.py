@@ -5,7 +5,9 @@ from __future__ import annotations
 import functools
 import re
 
-from cluster.status import messages, reasons
+import status_reasons
+
+from cluster.status import messages
 
 SEPARATOR = "; "
 
@@ -17,7 +19,7 @@ def pattern(message: str) -> re.Pattern[str]:
 
 def is_listed(state: messages.State, message: str) -> bool:
     """Return whether the table lists the message, or each of its parts, under this state."""
-    listed = [pattern(each) for each in reasons.REASONS[state.value].messages]
+    listed = [pattern(each) for each in status_reasons.REASONS[state.value].messages]
     return any(each.fullmatch(message) for each in listed) or all(
         any(each.fullmatch(part) for each in listed) for part in message.split(SEPARATOR)
     )

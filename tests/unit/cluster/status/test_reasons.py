@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import pytest
+import status_reasons
 
 import errors
 from cluster import plan as planner
 from cluster.model.view import View
 from cluster.plan import Plan
-from cluster.status import messages, reasons
+from cluster.status import messages
 from hook import unit_status
 from simulation.membership import check
 from support.marks import quick_first
@@ -18,16 +19,19 @@ pytestmark = pytest.mark.usefixtures("untraced")
 
 
 def test_every_hook_error_has_a_reason_key():
-    assert set(unit_status.ERROR_REASONS.values()) <= reasons.REASONS.keys()
+    assert set(unit_status.ERROR_REASONS.values()) <= status_reasons.REASONS.keys()
     assert list(unit_status.ERROR_REASONS)[-1] is errors.EtcdError, "subclasses must come first"
 
 
 def test_every_state_has_a_reason_key():
-    assert {state.value for state in messages.State} <= reasons.REASONS.keys()
+    assert {state.value for state in messages.State} <= status_reasons.REASONS.keys()
+    assert all(status_reasons.REASONS[s.value].status == s.status for s in messages.State)
     juju = {"active", "waiting", "maintenance", "blocked"}
-    assert {each.status for each in reasons.REASONS.values()} <= juju
-    blocked = [key for key, each in reasons.REASONS.items() if each.status == "blocked"]
-    assert all(reasons.REASONS[key].operator for key in blocked), "a blocked unit needs a remedy"
+    assert {each.status for each in status_reasons.REASONS.values()} <= juju
+    blocked = [key for key, each in status_reasons.REASONS.items() if each.status == "blocked"]
+    assert all(status_reasons.REASONS[key].operator for key in blocked), (
+        "a blocked unit needs a remedy"
+    )
 
 
 @pytest.mark.parametrize("seed", quick_first(range(0, 600, 100)))

@@ -6,6 +6,7 @@ import re
 from typing import Any
 
 import pytest
+import status_reasons
 
 from cluster import plan as planner
 from cluster.model.steps import Commit, MoveLeader, RemoveMember, ScheduleReconcile
@@ -13,7 +14,7 @@ from cluster.model.takeover_record import TakeoverPhase
 from cluster.model.view import Alarm, Disk, Failure, Policy, Service, View
 from cluster.modes import table
 from cluster.plan import State
-from cluster.status import messages, reasons
+from cluster.status import messages
 from cluster.takeover import requests, rules
 from support.any_record import replace
 from unit.cluster.status.reason_table import is_listed, pattern
@@ -164,7 +165,7 @@ def test_status_describes_the_takeover(given: View, state: State, expected: str)
 @pytest.mark.parametrize("state", [BLOCKED, BUSY, State.TAKEOVER_SERVING])
 def test_every_listed_status_has_an_example(state: State):
     shown = [messages.describe(given)[1] for given, found, _ in STATUSES if found is state]
-    listed = reasons.REASONS[state.value].messages
+    listed = status_reasons.REASONS[state.value].messages
     assert [each for each in listed if not any(map(pattern(each).fullmatch, shown))] == []
 
 
