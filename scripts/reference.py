@@ -400,18 +400,20 @@ def lifetime_table() -> Iterator[str]:
 
 def state_file_tables() -> Iterator[str]:
     """Yield a table of the state files in each top folder."""
+    import descriptions
     import state_declarations
 
     rows = collections.defaultdict(list)
     for name, file in state_declarations.find_all().items():
         folder = pathlib.Path(*file.path.parts[: 3 if file.path.parts[1] in ("etc", "run") else 4])
+        about, if_lost = descriptions.STATE_FILES[str(file.path)]
         strict = " If it is only unreadable, that is an error." if file.strict else ""
         rows[folder].append(
             (
                 f"`{file.path.relative_to(folder)}`",
-                f"{file.about} Declared as `{name}`.",
+                f"{about} Declared as `{name}`.",
                 f"{file.format.name}, {file.mode:o}, {file.durability.value}",
-                file.if_lost + strict,
+                if_lost + strict,
             )
         )
     columns = ("File", "Contents", "Format, mode, written", "If missing or damaged")

@@ -118,8 +118,6 @@ _STATUS = codec.Codec(ArchiverStatus, dict.fromkeys(("gap", "error"), codec.Form
 FILE = StateFile(
     state_file.KEEPER_DIR / "archive.json",
     state_file.json_text(_STATUS.read_json, ArchiverStatus.to_json),
-    about="The archiver's progress.",
-    if_lost="This unit does not archive.",
     default=ArchiverStatus(),
     durability=Durability.ATOMIC,
     folder_mode=0o755,

@@ -40,43 +40,30 @@ _SETTINGS = state_file.json_text(_parse_settings, RemoteSettings.to_json)
 REMOTE = StateFile(
     state_file.CONFIG_DIR / "remote.json",
     _SETTINGS,
-    about="The remote for scheduled backups, with its credentials.",
-    if_lost="Backups fail until the next full reconcile. There is no previous remote to fall back "
-    "on.",
     default=None,
     mode=0o600,
 )
 CHOSEN = StateFile(
     state_file.CONFIG_DIR / "remote-chosen.json",
     _SETTINGS,
-    about="A new remote, which `etcd-admin` uses before the keeper does.",
-    if_lost="If it is missing, `etcd-admin` uses `remote.json`. If it is damaged, its backup "
-    "commands fail.",
     default=None,
     mode=0o600,
 )
 COPY = StateFile(
     state_file.CONFIG_DIR / "remote-copy.json",
     _SETTINGS,
-    about="The secondary remote, with its credentials.",
-    if_lost="Nothing is copied until the next full reconcile.",
     default=None,
     mode=0o600,
 )
 KEYS = StateFile(
     state_file.CONFIG_DIR / "backup-keys.json",
     state_file.json_text(Keys.from_json, Keys.to_json),
-    about="The keys that sign manifests.",
-    if_lost="Backups fail, rather than go unsigned, until a hook writes the keys from Juju's "
-    "secret.",
     default=Keys(),
     mode=0o600,
 )
 STANDBY_UPDATE = StateFile(
     state_file.CONFIG_DIR / "standby-update.bin",
     state_file.BYTES,
-    about="On the leader of a primary: the encrypted update that the keeper uploads for standbys.",
-    if_lost="Nothing is uploaded until the next full reconcile.",
     default=b"",
     mode=0o600,
     folder_mode=0o755,
@@ -84,24 +71,17 @@ STANDBY_UPDATE = StateFile(
 SCRAPERS = StateFile(
     state_file.CONFIG_DIR / "scrapers.pem",
     state_file.TEXT,
-    about="The certificates that may read the metrics from another machine.",
-    if_lost="No other machine can read the metrics.",
     default="",
 )
 REASON = StateFile(
     files.MEMORY / "reason",
     state_file.text(lambda text: untrusted.printable(text, 40), str),
-    about="The reason key of this unit's status.",
-    if_lost="The reason is unknown.",
     default="",
     folder_mode=0o755,
 )
 AUTH_RECORDED = StateFile(
     files.MEMORY / "auth-recorded",
     state_file.FLAG,
-    about="Exists on the Juju leader while the peer relation records that authentication is "
-    "enabled.",
-    if_lost="The keeper asks for a hook if authentication is enabled.",
     default="",
     durability=Durability.IN_PLACE,
     folder_mode=0o755,
@@ -111,9 +91,6 @@ AUTH_RECORDED = StateFile(
 DATA_CONFIRMED = StateFile(
     state_file.KEEPER_DIR / "data-confirmed",
     state_file.TEXT,
-    about="Its mtime is when a comparison of hashes last confirmed this member's data. It holds "
-    "the machine's boot ID of that time.",
-    if_lost="If it is missing, the time until the next comparison starts again.",
     default="",
     mode=0o600,
     durability=Durability.IN_PLACE,
@@ -121,8 +98,6 @@ DATA_CONFIRMED = StateFile(
 SLOW_DISK = StateFile(
     files.MEMORY / "slow-disk",
     state_file.TEXT,
-    about="The percentage of etcd's syncs that are slow, while there are too many.",
-    if_lost="The disk is not reported as slow.",
     default="",
     durability=Durability.ATOMIC,
     folder_mode=0o755,
@@ -130,9 +105,6 @@ SLOW_DISK = StateFile(
 SNAPSHOTS_CHANGED = StateFile(
     files.MEMORY / "snapshots-changed",
     state_file.FLAG,
-    about="Exists from when the set of local snapshots changes until the next full reconcile "
-    "begins.",
-    if_lost="The next `update-status` may end early.",
     default="",
     durability=Durability.ATOMIC,
     folder_mode=0o755,
@@ -140,8 +112,6 @@ SNAPSHOTS_CHANGED = StateFile(
 AUTH_CHANGED = StateFile(
     files.MEMORY / "auth-changed",
     state_file.FLAG,
-    about="Exists from when authentication is enabled or disabled until the next hook removes it.",
-    if_lost="The next `update-status` may end early.",
     default="",
     mode=0o600,
     durability=Durability.IN_PLACE,
@@ -419,9 +389,6 @@ _parse_config = functools.lru_cache(1)(_CONFIG.read_json)
 CONFIG = StateFile(
     state_file.CONFIG_DIR / "keeper.json",
     state_file.json_text(Config.from_json, Config.to_json),
-    about="The keeper's configuration. A change restarts the archiver.",
-    if_lost="The keeper's tasks wait, and systemd does not start it without the file. The next "
-    "full reconcile writes it again.",
     default=None,
     folder_mode=0o755,
 )

@@ -306,9 +306,6 @@ _STATUS = codec.Codec(
 FILE = StateFile(
     state_file.KEEPER_DIR / "status.json",
     state_file.json_text(_STATUS.read_json, Status.to_json),
-    about="The state of the backups, for the charm and the metrics.",
-    if_lost="The keeper writes it again. If it does not, the status says that it is not "
-    "reporting.",
     default=Status(),
     durability=Durability.ATOMIC,
     folder_mode=0o755,

@@ -74,8 +74,6 @@ _CODEC = codec.Codec(UnitStatus, {"message": _TEXT, "detail": _TEXT})
 FILE = StateFile(
     files.MEMORY / "status.json",
     state_file.record(_CODEC),
-    about="The status and the advisories of the last hook, for `health`.",
-    if_lost="No advisories from that hook are shown.",
     default=UnitStatus(),
     mode=0o600,
     folder_mode=0o755,

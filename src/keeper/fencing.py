@@ -85,9 +85,6 @@ _KNOWN = codec.Codec(KnownPeers, _FORMS)
 KNOWN_PEERS_FILE = StateFile(
     state_file.CONFIG_DIR / "fence.json",
     state_file.json_text(_KNOWN.read_json, KnownPeers.to_json),
-    about="The current and former members, which the keeper checks for a newer generation. It is "
-    "the only record of former members.",
-    if_lost="Nothing is checked until the next full reconcile, and former members are forgotten.",
     default=None,
     strict=True,
 )

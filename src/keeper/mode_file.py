@@ -42,8 +42,6 @@ _parse = functools.lru_cache(1)(_CODEC.read_json)  # Each task reads the file be
 FILE = StateFile(
     state_file.CONFIG_DIR / "mode.json",
     state_file.json_text(_parse, _CODEC.to_json),
-    about="The mode as of the last hook, for the keeper and `etcd-admin`.",
-    if_lost="The mode is that of an ordinary cluster until the next hook writes the file.",
     default=None,
     folder_mode=0o755,
 )

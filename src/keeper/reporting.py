@@ -29,8 +29,6 @@ _CODEC = codec.Codec(_FailingTasks, {"failing": codec.Form(sanitize=True, max_le
 TASKS_FILE = StateFile(
     files.MEMORY / "keeper-tasks.json",
     state_file.record(_CODEC),
-    about="The keeper's tasks that keep failing.",
-    if_lost="No task is reported as failing.",
     default=_FailingTasks(),
     durability=Durability.ATOMIC,
     folder_mode=0o755,

@@ -29,24 +29,18 @@ WAKE_PATH_UNIT = "etcd-wake.path"
 WAKE = StateFile(
     files.MEMORY / "wake",
     state_file.FLAG,
-    about="A request for a hook. When it appears, systemd removes it and runs the charm.",
-    if_lost="No hook is requested.",
     default="",
     durability=Durability.IN_PLACE,
 )
 DUE = StateFile(
     files.MEMORY / "wake-due",
     state_file.FLAG,
-    about="The same request as `wake`, from a timer. A later timer replaces it.",
-    if_lost="No hook is requested.",
     default="",
     durability=Durability.IN_PLACE,
 )
 KILLED = StateFile(
     files.MEMORY / "etcd-killed",
     state_file.FLAG,
-    about="The charm is killing etcd on purpose, so systemd's report of a failure needs no hook.",
-    if_lost="One more hook runs.",
     default="",
     durability=Durability.IN_PLACE,
 )

@@ -1,7 +1,7 @@
 """Declare, read and write the files in which the charm and the keeper keep state.
 
 Each file is declared once, as a `StateFile` constant in the module that owns it.
-`docs/contributing/state-files.md` is generated from those declarations.
+`docs/contributing/state-files.md` is generated from those declarations, and says what each holds.
 
 Never move a file or change its format. A refreshed charm reads what its predecessor wrote, and an
 old keeper runs alongside the new charm during a refresh.
@@ -87,9 +87,8 @@ class StateFile(msgspec.Struct, Generic[_Value, _Default]):
 
     Attributes:
         path: where the file normally is. It may have placeholders, such as `{member}`.
-        about: what the file holds, for the manual.
-        if_lost: what it means if the file is missing or damaged, for the manual.
-        default: what `read` returns then. All callers share it, so never modify it.
+        default: what `read` returns if the file is missing or damaged. All callers share it, so
+            never modify it.
         mode: the permissions. A file that is written in place gets them, less the umask, when it
             is created. Every state file belongs to root.
         folder_mode: `write` creates the file's folder with this mode. If None, it must exist.
@@ -100,8 +99,6 @@ class StateFile(msgspec.Struct, Generic[_Value, _Default]):
 
     path: pathlib.Path
     format: Format[_Value]
-    about: str
-    if_lost: str
     default: _Default
     mode: int = 0o644
     durability: Durability = Durability.SYNCED

@@ -33,8 +33,6 @@ class SigningRequest(records.Redacted, frozen=True):
 FILE = StateFile(
     state_file.CONFIG_DIR / "tls/request.json",
     state_file.json_value(dict[str, Any]),
-    about="The signing request for an external CA, with its private key.",
-    if_lost="A new key and request are made.",
     default=None,
     mode=0o600,
     folder_mode=0o755,

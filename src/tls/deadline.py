@@ -60,8 +60,6 @@ FILE = StateFile(
         lambda data: msgspec.json.decode(data, type=list[Deadline]),
         lambda deadlines: msgspec.json.encode(sorted(deadlines)),
     ),
-    about="The expiry dates that the keeper reports, including those that are not announced yet.",
-    if_lost="No expiry is reported until the next full reconcile.",
     default=list[Deadline](),
     mode=0o600,
 )

@@ -25,8 +25,6 @@ ROOT = pathlib.Path("/etc/etcd/tls")
 FACTS_FILE = StateFile(
     state_file.CONFIG_DIR / "tls/{name}/facts.json",
     state_file.json_text(untrusted.json_object, lambda facts: json.dumps(facts, sort_keys=True)),
-    about="The properties of a certificate, so that a hook need not parse it.",
-    if_lost="The certificate is parsed again.",
     default=None,
     mode=0o600,
 )

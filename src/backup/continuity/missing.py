@@ -54,9 +54,6 @@ class _Seen(msgspec.Struct, frozen=True):
 _SEEN = StateFile(
     state_file.KEEPER_DIR / "folders/{digest}",
     state_file.record(codec.Codec(_Seen)),
-    about="The backups that this unit has seen in one folder of one remote.",
-    if_lost="If it is missing, the folder is not known to have been in use. If it is damaged, the "
-    "folder was in use, but its backups are unknown.",
     default=_Seen(),
     durability=Durability.ATOMIC,
     folder_mode=0o700,

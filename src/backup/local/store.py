@@ -29,8 +29,6 @@ ID_PREFIX = "local-"
 _MANIFEST = StateFile(
     state_file.DATA_DIR / "local-snapshots/{number}/manifest.json",
     state_file.json_text(Manifest.from_json, Manifest.to_json),
-    about="The manifest of a local snapshot.",
-    if_lost="The snapshot is not listed.",
     default=None,
     mode=0o600,
     untrusted=True,
@@ -38,8 +36,6 @@ _MANIFEST = StateFile(
 _INTERVAL = StateFile(
     state_file.DATA_DIR / "local-snapshots/{number}/interval",
     state_file.TEXT,
-    about="The seconds between local snapshots when this one was taken.",
-    if_lost="Six hours are assumed.",
     default="",
     mode=0o600,
 )

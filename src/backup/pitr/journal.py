@@ -25,9 +25,6 @@ if TYPE_CHECKING:
 FILE = StateFile(
     state_file.KEEPER_DIR / "uploads",
     state_file.TEXT,
-    about="The segments that the running archiver has uploaded. New lines are appended without a "
-    "flush.",
-    if_lost="The keeper lists the archive instead.",
     default="",
     mode=0o600,
 )

@@ -82,8 +82,6 @@ class Primary(msgspec.Struct, frozen=True):
 FILE = StateFile(
     state_file.CONFIG_DIR / "standby.json",
     state_file.record(codec.Codec(Primary)),
-    about="On a standby: the primary's folder and signing keys.",
-    if_lost="The keeper follows no primary until the next full reconcile.",
     default=None,
     mode=0o600,
     folder_mode=0o755,

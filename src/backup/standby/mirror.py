@@ -33,8 +33,6 @@ _CLOCK_MARGIN = 600.0  # seconds; a backup and a segment can come from different
 _MANIFEST = StateFile(
     state_file.DATA_DIR / "backup/standby/{id}.json",
     state_file.json_text(Manifest.from_json, Manifest.to_json),
-    about="On a standby: the manifest of the primary's newest verified backup.",
-    if_lost="The keeper downloads and verifies a backup again.",
     default=None,
     mode=0o600,
 )

@@ -87,8 +87,6 @@ _STATUS = codec.Codec(StandbyStatus, dict.fromkeys(_MESSAGES, codec.Form(sanitiz
 FILE = StateFile(
     state_file.KEEPER_DIR / "standby.json",
     state_file.json_text(_STATUS.read_json, StandbyStatus.to_json),
-    about="On a standby: what the mirror can restore, and its problems.",
-    if_lost="The standby is not ready until the keeper writes it again.",
     default=StandbyStatus(),
     durability=Durability.ATOMIC,
     folder_mode=0o755,

@@ -32,8 +32,6 @@ _OBJECT = f"{documents.FOLDER}/{FILE}"
 MIRRORED_FILE = StateFile(
     state_file.DATA_DIR / "backup/standby" / FILE,
     state_file.BYTES,
-    about="On a standby: the primary's newest update, encrypted.",
-    if_lost="The keeper downloads it again.",
     default=b"",
     mode=0o600,
     folder_mode=0o700,

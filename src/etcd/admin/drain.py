@@ -34,8 +34,6 @@ _POLL_INTERVAL = 0.2  # seconds
 ANSWER_FILE = StateFile(
     files.MEMORY / "load-balancer",
     state_file.TEXT,
-    about="The members that the Juju leader has taken out of the load balancer.",
-    if_lost="No load balancer is related.",
     default=None,
 )
 _REQUEST = "drain-"

@@ -22,8 +22,6 @@ from machine.state_file import StateFile
 CLOSED_MARKER = StateFile(
     state_file.DATA_DIR / "current/closed",
     state_file.FLAG,
-    about="Makes the start script start etcd with client access blocked.",
-    if_lost="Clients may connect.",
     default="",
     mode=0o600,
 )
@@ -229,8 +227,6 @@ class CopyRecord(msgspec.Struct, frozen=True):
 COPIES_FILE = StateFile(
     state_file.DATA_DIR / "current/copies.json",
     state_file.record(codec.Codec(CopyRecord)),
-    about="The last copy of the raft leader's database that was compared with the other members.",
-    if_lost="Any copy that etcd reports counts as not compared.",
     default=CopyRecord(),
     mode=0o600,
 )

@@ -24,8 +24,6 @@ if TYPE_CHECKING:
 METADATA_FILE = StateFile(
     state_file.DATA_DIR / "kept/{name}/kept.json",
     state_file.json_text(untrusted.json_object, json.dumps),
-    about="When and why the data was moved aside.",
-    if_lost="The data is listed without those details.",
     default=dict[str, Any](),
     mode=0o600,
     untrusted=True,

@@ -37,8 +37,6 @@ if TYPE_CHECKING:
 _UNCHECKED_COPY = StateFile(
     state_file.DATA_DIR / "current/unchecked-copy",
     state_file.FLAG,
-    about="Marks data that came from the raft leader, and has not been compared since.",
-    if_lost="The data counts like that of any other member.",
     default="",
     mode=0o600,
 )

@@ -109,9 +109,6 @@ _FENCE = codec.Codec(FenceRecord)
 STAMP_FILE = StateFile(
     state_file.DATA_DIR / "current/stamp.json",
     state_file.json_text(Stamp.from_json, Stamp.to_json),
-    about="The generation and the member that the data belongs to.",
-    if_lost="The next hook or action writes it again from the copy on the machine. If the file is "
-    "only unreadable, the hook retries.",
     default=None,
     mode=0o600,
     untrusted=True,
@@ -119,10 +116,6 @@ STAMP_FILE = StateFile(
 FENCE_FILE = StateFile(
     state_file.DATA_DIR / "current/fenced",
     state_file.json_text(FenceRecord.from_json, FenceRecord.to_json),
-    about="Why systemd must not start etcd on the data. It is flushed, and counts even if a full "
-    "disk leaves it empty.",
-    if_lost="If it is missing, etcd may start. If it is damaged, the next generation is taken to "
-    "have replaced the data.",
     default=None,
     durability=Durability.IN_PLACE,
 )

@@ -57,9 +57,6 @@ FORMS = {"compact_revision": codec.Form(minimum=-1), "problem": codec.Form(sanit
 FILE = StateFile(
     files.MEMORY / "data-check.json",
     state_file.record(codec.Codec(CheckReport, FORMS)),
-    about="When the check of this member's data is overdue. It is in memory, because a full disk "
-    "is a likely reason for that.",
-    if_lost="No check is overdue.",
     default=CheckReport(),
 )
 

@@ -68,8 +68,6 @@ def _render_log(crashes: tuple[Crash, ...]) -> str:
 FILE = StateFile(
     state_file.KEEPER_DIR / "crashes.json",
     state_file.json_text(_parse_log, _render_log),
-    about="etcd's crashes of the last day, oldest first.",
-    if_lost="The keeper finds them in the journal again when it or etcd next starts.",
     default=(),
     durability=Durability.ATOMIC,
     folder_mode=0o755,

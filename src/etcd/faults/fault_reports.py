@@ -37,15 +37,11 @@ _FORMAT = state_file.record(codec.Codec(FaultReport))
 STALL = StateFile(
     files.MEMORY / "stall.json",
     _FORMAT,
-    about="Why the member serves no reads. The keeper rewrites it every few seconds.",
-    if_lost="The member is not stalled.",
     default=FaultReport(),
 )
 DATA = StateFile(
     files.MEMORY / "divergence.json",
     _FORMAT,
-    about="Says that the member's data differs from that of other members.",
-    if_lost="No difference is known.",
     default=FaultReport(),
 )
 

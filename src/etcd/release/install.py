@@ -26,17 +26,12 @@ INSTALL_UNIT = "etcd-install.service"
 _PROBLEM = StateFile(
     files.MEMORY / "install-problem",
     state_file.TEXT,
-    about="The error of the last attempt to install etcd. Its mtime delays the next attempt.",
-    if_lost="The last attempt did not fail.",
     default="",
     folder_mode=0o755,
 )
 _BEGUN = StateFile(
     state_file.CHARM_DIR / "installing",
     state_file.TEXT,
-    about="Marks an unfinished installation, even across a reboot. apt writes `fetched` to it "
-    "once the packages are downloaded.",
-    if_lost="No installation is pending.",
     default="",
     folder_mode=0o755,
 )

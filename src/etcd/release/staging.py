@@ -40,16 +40,11 @@ _RELEASE_DIR = pathlib.Path("/usr/local/lib/etcd-{release}")
 _RESOURCE_DIGEST = StateFile(
     _RELEASE_DIR / "release.sha256",
     state_file.TEXT,
-    about="The digest of the tarball that the release was staged from.",
-    if_lost="If it is missing, the release is from the distribution's package. If it is damaged, "
-    "the tarball is unpacked again.",
     default="",
 )
 _PACKAGE_STATE = StateFile(
     _RELEASE_DIR / "package.seen",
     state_file.TEXT,
-    about="The sizes and mtimes of the package's binaries when they were staged.",
-    if_lost="The package's binaries are staged again.",
     default=None,
 )
 _DIGEST_LENGTH = 12  # characters of the digest in a release name

@@ -28,9 +28,6 @@ from machine.state_file import StateFile
 REQUEST = StateFile(
     files.MEMORY / "hold",
     state_file.FLAG,
-    about="Makes the start script start etcd on restored data in a way that lets clients in later "
-    "without a restart.",
-    if_lost="etcd starts with client access blocked, and is restarted to let clients in.",
     default="",
     folder_mode=0o755,
 )

@@ -45,8 +45,6 @@ _STARTING = ("condition", "start-pre", "start")  # systemd's substates before et
 _RESTART_REQUEST = StateFile(
     state_file.CONFIG_DIR / "tls/restart-request",
     state_file.TEXT,
-    about="The leader's last request for a rolling restart. etcd must restart when it changes.",
-    if_lost="The next hook writes it again.",
     default="",
 )
 

@@ -20,10 +20,6 @@ from machine.state_file import StateFile
 FILE = StateFile(
     state_file.KEEPER_DIR / "sizes",
     state_file.TEXT,
-    about="One line for each measurement of the database: the Unix time, the cluster ID, the "
-    "bytes in use and the revision.",
-    if_lost="Growth is not forecast until there are enough new measurements. Without the "
-    "archive, `undelete` and `usage` cannot relate earlier revisions to times.",
     default="",
 )
 INTERVAL = 60.0  # seconds between measurements

@@ -51,9 +51,6 @@ _RETRY = (2.0, 30.0)  # seconds between attempts: initial and maximum backoff
 DEADLINE = StateFile(
     files.MEMORY / "last-writes",
     state_file.text(float, str),
-    about="The monotonic time until which a removed unit tries to save its last writes, or 0 once "
-    "it has finished.",
-    if_lost="The next hook of the removal tries again, with the whole time limit.",
     default=None,
     folder_mode=0o755,
 )

@@ -47,8 +47,6 @@ log = logging.getLogger(__name__)
 CHECKED = StateFile(
     files.MEMORY / "remote-checked",
     state_file.TEXT,
-    about="The fingerprint of the remote that last passed the write, read and delete test.",
-    if_lost="The remote is tested again.",
     default="",
     folder_mode=0o755,
 )

@@ -55,9 +55,6 @@ def _render(target: Target) -> str:
 FILE = StateFile(
     files.MEMORY / "related-remote.json",
     state_file.json_text(_parse, _render),
-    about="The remote of the `s3-credentials` relation, with its credentials. It outlasts the "
-    "relation, for the last writes of a removal.",
-    if_lost="The next full reconcile writes it again, unless the relation is gone.",
     default=None,
     mode=0o600,
     folder_mode=0o755,

@@ -46,16 +46,11 @@ _DEPARTURE_POLL = 30.0  # seconds between checks whether a departing unit is gon
 _CHECKED = StateFile(
     state_file.CONFIG_DIR / "tls/checked.json",
     state_file.json_value(dict[str, Any]),
-    about="When, and against which CAs and addresses, the certificates were last found to be "
-    "current.",
-    if_lost="The certificates are checked again.",
     default=None,
 )
 _CRL_SOURCE = StateFile(
     state_file.CONFIG_DIR / "tls/heeded",
     state_file.TEXT,
-    about="The list of revoked serial numbers from which the CRL was made.",
-    if_lost="The CRL is written again.",
     default=None,
 )
 

@@ -45,8 +45,6 @@ REFUSED_BY = "refused-options-by"  # "FINGERPRINT UNIT"
 FAILED = StateFile(
     files.MEMORY / "failed-options",
     state_file.TEXT,
-    about="The fingerprint of options with which etcd failed at a restart.",
-    if_lost="Those options may be tried again.",
     default="",
 )
 RETRY = 60.0  # seconds before a configuration check that could not run is repeated

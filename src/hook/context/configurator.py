@@ -28,16 +28,12 @@ log = logging.getLogger(__name__)
 FINGERPRINT_FILE = StateFile(
     files.MEMORY / "configured",
     state_file.TEXT,
-    about="The fingerprint of the options that etcd's next start reads.",
-    if_lost="The options count as not written yet.",
     default="",
     folder_mode=0o755,
 )
 VALIDATED_FILE = StateFile(
     files.MEMORY / "tried",
     state_file.TEXT,
-    about="The digests of the latest configurations with which etcd could start.",
-    if_lost="A configuration is tested again.",
     default="",
 )
 _CACHE_SIZE = 4  # digests to keep

@@ -18,8 +18,6 @@ from machine.waiting import wait_until
 TIMERS_FILE = StateFile(
     files.MEMORY / "since.json",
     state_file.json_value(dict[str, float]),
-    about="The start times of the planner's timers.",
-    if_lost="The timers start again.",
     default=dict[str, float](),
     durability=Durability.IN_PLACE,
     folder_mode=0o755,
@@ -29,15 +27,11 @@ TIMERS_FILE = StateFile(
 DATA_CHECK_FILE = StateFile(
     files.MEMORY / "data-examined",
     state_file.TEXT,
-    about="The result of the last check for damaged data.",
-    if_lost="The data is checked again.",
     default="",
 )
 JOINS_FILE = StateFile(
     files.MEMORY / "joins.json",
     state_file.json_value(list[float]),
-    about="The times of this unit's recent attempts to join.",
-    if_lost="The attempts are counted from zero.",
     default=list[float](),
     durability=Durability.IN_PLACE,
     folder_mode=0o755,
@@ -48,8 +42,6 @@ _PATH = state_file.text(pathlib.Path, str)
 MISSING_MOUNT_FILE = StateFile(
     files.MEMORY / "missed",
     _PATH,
-    about="The storage that a hook waited for without success. Later hooks do not wait for it.",
-    if_lost="The next hook waits for the mount.",
     default=None,
     folder_mode=0o755,
     strict=True,
@@ -60,8 +52,6 @@ _BOOT_KEY = "began"
 _COUNTERS = StateFile(
     STATE_DIR / "{member}.json",
     state_file.json_value(dict[str, Any]),
-    about="The last generation that this unit started, and the last restart locks that it used.",
-    if_lost="The unit has started no generation, and used no lock.",
     default=dict[str, Any](),
     folder_mode=0o755,
     strict=True,
@@ -69,16 +59,12 @@ _COUNTERS = StateFile(
 _VOTERS = StateFile(
     STATE_DIR / "{member}-voters.json",
     state_file.record(codec.Codec(KnownVoters)),
-    about="The voters that a quorum last reported, for use after a loss of quorum.",
-    if_lost="The voters are unknown until there is a quorum.",
     default=KnownVoters(),
     folder_mode=0o755,
 )
 _MOUNTED = StateFile(
     STATE_DIR / "{member}-mounted",
     _PATH,
-    about="Where this unit's storage was last seen mounted.",
-    if_lost="The charm does not wait for the storage to be mounted again.",
     default=None,
     folder_mode=0o755,
     strict=True,
@@ -87,8 +73,6 @@ _MOUNTED = StateFile(
 HUNG_RESTARTS_FILE = StateFile(
     files.MEMORY / "hung-restarts.json",
     state_file.json_value(list[float]),
-    about="The monotonic times at which a hung etcd was restarted.",
-    if_lost="The restarts are counted from zero.",
     default=list[float](),
     folder_mode=0o755,
 )

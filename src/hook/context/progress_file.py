@@ -12,8 +12,6 @@ from machine.state_file import Durability, StateFile
 FILE = StateFile(
     files.MEMORY / "progress.json",
     state_file.record(codec.Codec(progress.PhaseReport)),
-    about="The progress of the running hook, for `etcd-admin`.",
-    if_lost="No progress is shown.",
     default=None,
     durability=Durability.ATOMIC,
     folder_mode=0o755,

@@ -40,8 +40,6 @@ _CODEC = codec.Codec(_Log, {"at": codec.Form(maximum=1e11), "summary": _TEXT, "c
 FILE = StateFile(
     state_file.CHARM_DIR / "repairs.json",
     state_file.record(_CODEC),
-    about="The recent repairs and restores of the whole cluster, which `health` shows.",
-    if_lost="The next full reconcile rebuilds it from the units' databags.",
     default=_Log(),
     mode=0o600,
     folder_mode=0o755,

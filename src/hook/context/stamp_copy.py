@@ -26,8 +26,6 @@ if TYPE_CHECKING:
 _COPY = StateFile(
     local_state.STATE_DIR / "{member}-stamp.json",
     state_file.json_text(Stamp.from_json, Stamp.to_json),
-    about="A copy of the stamp of this unit's data.",
-    if_lost="The next hook writes it again. If the stamp is lost too, the data is not served.",
     default=None,
     mode=0o600,
     folder_mode=0o755,

@@ -157,8 +157,6 @@ _CODEC = codec.Codec(AdminConfig, {"units": codec.Form(sparse=True)})
 CONFIG_FILE = StateFile(
     state_file.CONFIG_DIR / "admin.json",
     state_file.json_text(_CODEC.read_json, AdminConfig.to_json),
-    about="The endpoints and the state of the cluster, for `etcd-admin`.",
-    if_lost="`etcd-admin` fails. The next full reconcile writes it again.",
     default=None,
 )
 

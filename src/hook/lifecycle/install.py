@@ -33,15 +33,11 @@ log = logging.getLogger(__name__)
 _REPORTED_RELEASE = StateFile(
     files.MEMORY / "reported-release",
     state_file.TEXT,
-    about="The release whose version `juju status` shows.",
-    if_lost="The version is reported again.",
     default="",
 )
 _SOURCE_FILE = StateFile(
     state_file.CHARM_DIR / "source",
     state_file.TEXT,
-    about="The source of etcd at the last attempt to install it.",
-    if_lost="A change of the source is not noticed until the next installation.",
     default="",
 )
 

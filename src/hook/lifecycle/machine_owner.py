@@ -79,9 +79,6 @@ _FORMAT = state_file.json_text(_OWNER.read_json, MachineOwner.to_json)
 FILE = StateFile(
     STATE_DIR / "owner.json",
     _FORMAT,
-    about="The unit that owns this machine's etcd.",
-    if_lost="A unit that has run here before claims the machine again. Any other unit does so "
-    "only if it finds no etcd.",
     default=None,
     folder_mode=0o755,
     untrusted=True,
@@ -89,8 +86,6 @@ FILE = StateFile(
 FORMER_OWNER_FILE = StateFile(
     pathlib.Path("/var/lib/etcd-removed/{name}/owner.json"),
     _FORMAT,
-    about="The removed unit whose data this is, for the operator.",
-    if_lost="Nothing: the charm never reads it.",
     default=None,
     mode=0o600,
 )

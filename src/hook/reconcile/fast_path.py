@@ -78,8 +78,6 @@ _CODEC = codec.Codec(_IdleState, {"looks": codec.Form(any_text=True, max_length=
 FILE = StateFile(
     files.MEMORY / "idle.json",
     state_file.record(_CODEC),
-    about="What the last full reconcile of an idle unit observed.",
-    if_lost="The next `update-status` runs a full reconcile.",
     default=None,
     folder_mode=0o755,
 )

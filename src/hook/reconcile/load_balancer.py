@@ -42,9 +42,6 @@ _ADDRESS = "client-ip"  # only if the client URL has a host name, which haproxy 
 LEAVING_FILE = StateFile(
     files.MEMORY / "leaving-since",
     state_file.text(float, str),
-    about="The monotonic time at which this leaving unit asked to be taken out of the load "
-    "balancer.",
-    if_lost="The unit has not asked yet.",
     default=None,
 )
 

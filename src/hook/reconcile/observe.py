@@ -49,8 +49,6 @@ log = logging.getLogger(__name__)
 FINISHED_FILE = StateFile(
     state_file.DATA_DIR / "current/finished",
     state_file.text(int, "{}\n".format),
-    about="The last generation whose clean-up after a restore ran on this data.",
-    if_lost="The clean-up runs again.",
     default=0,
 )
 DIAL_WAIT = 10.0  # seconds for etcd to connect to its peers after a restart

@@ -39,8 +39,6 @@ class SharedChecks(msgspec.Struct, frozen=True):
 FILE = StateFile(
     state_file.KEEPER_DIR / "compared.json",
     state_file.record(codec.Codec(SharedChecks, check_reports.FORMS)),
-    about="What the comparisons during backups have found about each member.",
-    if_lost="The watchdog and the archiver do their own checks.",
     default=SharedChecks(),
     durability=Durability.ATOMIC,
     folder_mode=0o755,

@@ -32,9 +32,6 @@ class Instructions(msgspec.Struct, frozen=True):
 INSTRUCTIONS = StateFile(
     state_file.CONFIG_DIR / "maintenance.json",
     state_file.record(codec.Codec(Instructions), indent=1),
-    about="The settings for automatic maintenance, and any operation that it must wait for. They "
-    "are not in `keeper.json`, because a change there restarts the archiver.",
-    if_lost="Maintenance does nothing.",
     default=None,
 )
 REPORT = StateFile(
@@ -42,16 +39,12 @@ REPORT = StateFile(
     state_file.record(
         codec.Codec(MaintenanceReport, {"error": codec.Form(sanitize=True)}), indent=1
     ),
-    about="What automatic maintenance has done and found. It can name key prefixes.",
-    if_lost="Maintenance starts again with no history.",
     default=MaintenanceReport(),
     mode=0o600,
 )
 TIMELINE = StateFile(
     state_file.KEEPER_DIR / "revisions.json",
     state_file.record(codec.Codec(Timeline, {"samples": codec.Form(max_items=10_000)})),
-    about="When the cluster reached each sampled revision.",
-    if_lost="Compaction by age waits for new samples.",
     default=Timeline(),
     mode=0o600,
 )

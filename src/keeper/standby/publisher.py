@@ -32,8 +32,6 @@ _ORDER_INTERVAL = 600.0  # seconds between two readings of the order
 SAVED_ORDER = StateFile(
     state_file.KEEPER_DIR / "order-{place}.json",
     state_file.Format[bytes]("JSON", bytes, bytes),
-    about="After a promotion: a copy of the signed order that stops the former primary.",
-    if_lost="The order cannot be put back if it disappears from the remote.",
     default=b"",
     mode=0o600,
 )

@@ -8,6 +8,7 @@ import os
 import pathlib
 from collections.abc import Iterator
 
+import descriptions
 import pytest
 import state_declarations
 from msgspec.structs import replace
@@ -22,7 +23,7 @@ DECLARED = state_declarations.find_all()
 @pytest.fixture
 def times(tmp_path) -> StateFile:
     kind = state_file.json_value(list[float])
-    return StateFile(tmp_path / "times.json", kind, "Times.", "There are none.", None, mode=0o600)
+    return StateFile(tmp_path / "times.json", kind, None, mode=0o600)
 
 
 @pytest.mark.parametrize("durability", Durability)
@@ -145,8 +146,7 @@ def test_no_path_is_declared_twice():
 OTHER_FILES = {
     "the mechanism itself": "state_file files ownership.reclaim",
     "the kernel's files": "procfs systemd processes.lower_priority stall._threads_in_disk_wait",
-    "the charm's own sources": "cos parameters.declarations __init__._definitions"
-    " scraper_clients.render_files",
+    "the charm's own sources": "cos parameters.declarations __init__._definitions",
     "the configuration of other programs": "config config_check temporary libraries"
     " service.configured_data_root service._fingerprint admin_command.ensure",
     "certificates and the CRL": "store.publish manager._write_crl operator_clients.server_ca"
@@ -201,6 +201,10 @@ def test_state_is_kept_only_in_declared_files():
             found.add(path.stem if path.stem in allowed else f"{path.stem}.{function}")
     assert found - allowed == set(), "declare a StateFile: see CONTRIBUTING.md"
     assert allowed - found == set(), "update OTHER_FILES"
+
+
+def test_every_declaration_is_described():
+    assert {str(file.path) for file in DECLARED.values()} == descriptions.STATE_FILES.keys()
 
 
 def test_every_declaration_is_a_module_constant():
