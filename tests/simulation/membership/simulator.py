@@ -531,12 +531,12 @@ class World:
         if index % BACKUP_EVERY == 0 and record and record.token == data.token:
             self.back_up(revision, record)
 
-    def back_up(self, revision: int, record: Generation) -> None:
+    def back_up(self, revision: int, record: Generation, verified: bool = True) -> None:
         """Take a backup, whose manifest records the highest known revision."""
         if record.confirmed:
             known = max(revision_bump.highest_known(record), revision, self.known())
             self.backup = LocalFile(path=f"b{revision}", revision=revision, first_revision=known)
-            self.backups.insert(0, Backup(revision, record.token, 1.0))
+            self.backups.insert(0, Backup(revision, record.token, 1.0 if verified else None))
 
     def newest_backup(self, hook: Hook) -> SourceDetail:
         """Return the source of an automatic recovery, as the charm chooses it."""
