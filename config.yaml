@@ -303,8 +303,8 @@ options:
     default: auto
     description: |
       Where etcd comes from if no resource is attached: "bundled" (the charm) or "package" (the
-      distribution). "auto" means bundled, but a cluster deployed before 0.4.0 keeps the package
-      until you run upgrade. A change only stages the other release; see upgrade-policy.
+      distribution). "auto" means bundled, but a cluster that was deployed with the package keeps
+      it until you run upgrade. A change only stages the other release; see upgrade-policy.
   upgrade-policy:
     type: string
     default: patch
