@@ -56,7 +56,8 @@ panels:
         or 1 * group by (%app) (etcd_charm_alarms{%chosen} > 0)
         or 2 * group by (%app) (etcd_charm_member_answers{%chosen} == 0)
         and max by (%app) (etcd_charm_quorum_margin{%chosen}) == 0
-        or 3 * group by (%app) (etcd_charm_member_answers{%chosen} == 0 or etcd_charm_member_fault{%chosen} == 1)
+        or 3 * group by (%app) (etcd_charm_member_answers{%chosen} == 0 or etcd_charm_member_fault{%chosen} == 1
+        or etcd_charm_status{reason="degraded",%chosen})
         or 4 * group by (%app) (
         ALERTS{alertname=~"Etcd.+",alertstate="firing",severity!="info",%chosen}
         or etcd_standby_problem{%chosen} == 1
@@ -117,7 +118,11 @@ panels:
   - title: Revisions in neither a backup nor the archive
     field: &count {unit: short, decimals: 0}
     queries:
-      "{{juju_application}}": min by (%app) (etcd_charm_unsaved_revisions{%chosen}) < Inf
+      # The unit that archives knows best. There is no line while another unit takes over.
+      "{{juju_application}}": >-
+        (min by (%app) (etcd_charm_unsaved_revisions{%chosen} and etcd_archive_lag_seconds{%chosen})
+        or min by (%app) (etcd_charm_unsaved_revisions{%chosen})
+        unless on (%app) last_over_time(etcd_archive_lag_seconds{%chosen}[3m])) < Inf
   - title: Backup age
     field: {unit: s}
     queries:
@@ -128,7 +133,8 @@ panels:
     description: There is no line while no unit archives.
     field: {unit: s}
     queries:
-      "{{juju_application}}": max by (%app) (etcd_archive_lag_seconds{%chosen})
+      # A unit that comes back after a crash repeats its old lag for up to a minute.
+      "{{juju_application}}": min by (%app) (etcd_archive_lag_seconds{%chosen})
       "{{juju_application}}: second remote": min by (%app) (etcd_archive_copy_age_seconds{%chosen}) < Inf
   - title: How far back any point in time can be restored
     field: {unit: s}
@@ -256,8 +262,8 @@ panels:
     field: {unit: s}
     queries:
       "{{juju_unit}}": etcd_charm_data_check_overdue_seconds{%chosen}
-  - title: Days until certificates expire
+  - title: Days until the first certificate expires
     gridPos: *quarter
     field: {unit: none, decimals: 0}
     queries:
-      "{{juju_application}}: {{certificate}}": min by (%app, certificate) (etcd_charm_certificate_days{%chosen})
+      "{{juju_application}}": min by (%app) (etcd_charm_certificate_days{%chosen})

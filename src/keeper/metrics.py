@@ -12,7 +12,7 @@ import msgspec
 from msgspec import structs
 
 import errors
-from backup import archiver_status, keeper_files, schedule
+from backup import archiver_status, exposure, keeper_files, schedule
 from backup.continuity import missing, reverted
 from backup.standby.status import StandbyStatus
 from cluster.maintenance import policy
@@ -253,16 +253,13 @@ def _unsaved(
     backups: keeper_files.Status, archive: archiver_status.ArchiverStatus, now: float
 ) -> Iterator[str]:
     """Yield the metrics that say which writes are lost if every unit is lost now."""
-    saved_at = backups.covered_at(now)
-    revisions = _revisions_since_backup(backups)
-    continues = bool(backups.newest) and archive.gap_end <= backups.newest_revision
-    if continues and archive.is_active(now) and not backups.write_denial:
-        behind = max(archive.head - archive.stored, 0)
-        # An archiver that is behind, but has received no change yet, cannot date what it lacks.
-        saved_at = max(saved_at, archive.waiting_since or (0.0 if behind else archive.at))
-        revisions = behind if revisions is None else min(revisions, behind)
+    at_risk = exposure.seconds_at_risk(backups, archive, now)
     text = "Unix time up to which the backups and the archive have every write, or 0."
-    yield _gauge("etcd_charm_saved_timestamp_seconds", text, saved_at)
+    yield _gauge("etcd_charm_saved_timestamp_seconds", text, max(now - at_risk, 0.0))
+    revisions = _revisions_since_backup(backups)
+    if backups.newest and archive.is_active(now):
+        stored = archive.stored if archive.gap_end <= backups.newest_revision else 0
+        revisions = max(archive.head - max(stored, backups.newest_revision), 0)
     text = "Revisions that are in neither a backup nor the archive. +Inf without a backup."
     yield _optional("etcd_charm_unsaved_revisions", text, revisions)
 

@@ -75,6 +75,7 @@ class Unit:
         )
         config = replace(config, generation=1 + (minute >= self.restored))
         status = keeper_config.healthy_status(now, newest_at=60.0, verified_at=60.0)
+        status = replace(status, revision=8, newest_revision=5)
         if self.standby is not None:
             mirror = StandbyStatus(10.0, "backup", 5, now - self.standby)
             config = replace(config, interval=0.0)
@@ -103,6 +104,7 @@ class Unit:
         (Scenario(dead=(0, 1, 2)), "Down", "red"),
         (Scenario(1, stopped=(0,)), "Down", "red"),
         (Scenario(1, free=1), "Needs attention", "yellow"),
+        (Unit(reason="degraded"), "Degraded", "yellow"),
         (Unit(reason="backups"), "Needs attention", "yellow"),
         (Unit(alarms=1), "Rejects writes", "red"),
         (Unit(standby=20, reason="standby"), "Standby", "green"),
@@ -145,6 +147,7 @@ def test_events_show_a_restore_and_an_alert(tmp_path):
     [
         ("Archive lag", Unit(lag=7), 7),
         ("Revisions in neither a backup nor the archive", Unit(lag=7), 2),
+        ("Revisions in neither a backup nor the archive", Unit(), 3),
         ("Standby lag", Unit(standby=20), 20),
         ("Alarms", Unit(alarms=1), 1),
     ],

@@ -30,6 +30,7 @@ CONFIG = keeper_config.build(
     certificates_from={"peer": NOW - 60 * 86400, "server": NOW - 9 * 86400},
 )
 STATUS = keeper_config.healthy_status(NOW, count=4, unchanged_at=NOW - 60)
+HEAD = STATUS.revision
 SEEN = metrics.EtcdMetrics("etcd_server_has_leader 1\n", 3, 1, {"CORRUPT": 0, "NOSPACE": 2})
 
 
@@ -62,11 +63,11 @@ def test_metrics_match_keeper_status():
     ("archive", "seconds", "revisions"),
     [
         (ArchiverStatus(), 60, 10),
-        (ArchiverStatus(at=NOW - 1, head=9, stored=9), 1, 0),
-        (ArchiverStatus(at=NOW, head=9, stored=7, waiting_since=NOW - 7), 7, 2),
-        (ArchiverStatus(at=NOW, head=99, stored=7, waiting_since=NOW - 900), 60, 10),
-        (ArchiverStatus(at=NOW, head=9, stored=7), 60, 2),
-        (ArchiverStatus(at=NOW, gap_end=STATUS.newest_revision + 1), 60, 10),
+        (ArchiverStatus(at=NOW - 1, head=HEAD, stored=HEAD), 1, 0),
+        (ArchiverStatus(at=NOW, head=HEAD, stored=HEAD - 2, waiting_since=NOW - 7), 7, 2),
+        (ArchiverStatus(at=NOW, head=HEAD, stored=1, waiting_since=NOW - 900), 60, 10),
+        (ArchiverStatus(at=NOW, head=HEAD + 50, stored=HEAD), 60, 50),
+        (ArchiverStatus(at=NOW, head=HEAD, stored=HEAD, gap_end=HEAD), 60, 10),
     ],
     ids=["none", "complete", "behind", "behind the backup", "starting", "gap"],
 )
