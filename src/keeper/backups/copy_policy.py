@@ -173,7 +173,8 @@ class CopyView(msgspec.Struct, frozen=True):
         reached: the time up to which the secondary remote has the changes, or 0.
         damaged: the time and the error, by ID, of the backups that could not be copied. The error
             is "" if retention has deleted the backup meanwhile.
-        restoring: a restore is being prepared, so units may still download anything.
+        restoring: a restore is being prepared, so units may still download anything. Or one has
+            replaced the cluster during this round, whose job does not know that.
         awaits_manifest: a copy's manifest is unreadable, and that backup may need old segments.
         done: the steps that this round has performed.
     """

@@ -60,6 +60,7 @@ class Replicator:
         self._task = background.Task("secondary-copy")
         self._unread = UnreadableManifests()
         self._rounds = Rounds()
+        self._token: str | None = None  # of this unit's data when the running round was started
         self._damaged: dict[str, tuple[float, str]] = {}  # see `CopyView.damaged`
         self._status = CopyStatus()
 
@@ -71,6 +72,7 @@ class Replicator:
             return CopyStatus()
         if not self._task.running and (due := copy_policy.start_round(self._rounds, job, now)):
             self._rounds = due
+            self._token = self._host.etcd.served_token(job.config)
             self._task.start(lambda: self._run_round(job), lambda why: self._fail(job, why))
         return self._status
 
@@ -117,10 +119,15 @@ class Replicator:
             view = structs.replace(
                 self._perform(step, view, remote),
                 now=self._clock.time(),
-                restoring=job.elected and self._host.etcd.is_restoring(job.config),
+                restoring=job.elected and self._is_restoring(job.config),
                 done=(*view.done, type(step)),
             )
         return step
+
+    def _is_restoring(self, config: keeper_files.Config) -> bool:
+        """Return `CopyView.restoring`. A slow round can outlast a whole restore."""
+        etcd = self._host.etcd
+        return etcd.is_restoring(config) or etcd.served_token(config) != self._token
 
     def _perform(self, step: Step, view: CopyView, remote: rclone.Remote) -> CopyView:
         """Perform a step, and return the view with its result."""

@@ -164,7 +164,7 @@ class Etcd(host.Etcd):
         return CLOCK.world.machine.app.restoring
 
     def served_token(self, config: Config) -> str | None:
-        return None if self.blocks_clients() else config.token
+        return None if self.blocks_clients() else CLOCK.world.machine.app.generation.token
 
     def read_stamp(self, config: Config, *_: object) -> Stamp:
         return Stamp(config.token, config.generation, None)

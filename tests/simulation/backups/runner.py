@@ -26,6 +26,8 @@ if TYPE_CHECKING:
     from simulation.backups.world import Snapshot, World
 
 _COMMAND = re.compile(r"`?juju (?:run \S+|(config) \S+) ([^`;]+?)(?: --wait=\w+)?(?:`|;|$)")
+# Why a command may be refused although there is no fault.
+_FAIR_REFUSAL = "there is no backup|no backup has|juju run|is under a retention policy"
 
 
 class Runner:
@@ -251,7 +253,7 @@ class Runner:
         except juju.REFUSALS as error:
             world.log(f"refused: {error}")
             app.message = str(error)
-            if self.faultless and not re.search("no backup|juju run", app.message):
+            if self.faultless and not re.search(_FAIR_REFUSAL, app.message):
                 raise Violation(f"a guard fires without a fault: {error}") from error
         finally:
             world.commanding = False

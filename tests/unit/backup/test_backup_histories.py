@@ -44,3 +44,9 @@ def test_expired_backup_on_a_locked_store_is_not_copied_again():
     with seams.installed() as root:
         script = ("back_up", "replace_units", "interrupt", "wait", "wait", "back_up", "wait")
         assert history.play(root, 659, script) == ""
+
+
+def test_round_of_copies_that_outlasts_a_restore_prunes_nothing():
+    with seams.installed() as root:
+        script = ("toggle_remote", "wait_hours", "inherit", "wait_hours", "restore_by_id")
+        assert history.play(root, 1569, script) == ""
