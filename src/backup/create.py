@@ -22,6 +22,7 @@ import msgspec
 from msgspec import structs
 
 import errors
+import progress
 from backup import source, verify, worker
 from backup.catalog import compression
 from backup.catalog import manifest as backup_manifest
@@ -41,7 +42,6 @@ from etcd.server import service
 from etcd.storage import bbolt, bbolt_compact, bbolt_writer
 from etcd.storage.bbolt import FormatError
 from machine import files, untrusted, waiting
-from values import sizes
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Iterable
@@ -55,7 +55,6 @@ Only root can write to its directory, so no other user can hold the lock or redi
 _TRIES = 5  # maximum number of snapshots to take while a follower lags behind the leader
 _CANCELLATIONS = 2  # snapshots of one backup that may give way to a member that is short of room
 _COMPACTION_WAIT = 120.0  # seconds
-_PROGRESS_INTERVAL = 5.0  # seconds between progress messages
 _PREFIX = "etcd-backup-"
 _DATABASE = "member/snap/db"
 
@@ -156,7 +155,7 @@ def create_backup(
         workdir: a directory on a disk with room for the snapshot. No files are left in it.
         origin: the unit that takes the backup.
         pace: as for `worker.snapshot`.
-        say: called with a progress message every few seconds.
+        say: called with a message about the comparison, or about a step that was left out.
         lock: the file for `member_lock`.
         lock_timeout: seconds to wait for a defragmentation to finish.
         compact: omit the database's free pages.
@@ -168,10 +167,9 @@ def create_backup(
         errors.EtcdError: the snapshot failed.
         RemoteError: the upload failed. No incomplete backup is listed.
     """
-    progress = _Progress(say, "read from etcd").update
     comparison = BackupComparison(pace, comparison_wait, say)
     staged = stage_snapshot(
-        client, cluster, workdir, origin, pace, progress, lock, lock_timeout, comparison.start
+        client, cluster, workdir, origin, pace, lambda: None, lock, lock_timeout, comparison.start
     )
     with contextlib.closing(comparison), staged as (manifest, path):
         no_room = files.space_problem(workdir, manifest.size)
@@ -183,9 +181,11 @@ def create_backup(
         comparison.provide(path)
         if not no_room and (method := compression.choose(path)):
             manifest, path = compress_snapshot(manifest, path, method)
-        uploaded = _Progress(say, f"uploaded to {catalog.remote.location}").update
         manifest = structs.replace(manifest, on_demand=on_demand)
-        return catalog.publish(manifest, path, uploaded, comparison.finish)
+        with progress.phase("Uploading the backup", manifest.stored_size) as phase:
+            return catalog.publish(
+                manifest, path, lambda done, _: phase.update(done), comparison.finish
+            )
 
 
 @contextlib.contextmanager
@@ -195,14 +195,14 @@ def stage_snapshot(
     workdir: pathlib.Path,
     origin: Origin,
     pace: float,
-    progress: Callable[[int], None],
+    check: Callable[[], None],
     lock: pathlib.Path,
     lock_timeout: float,
     begun: Callable[[worker.Cluster, pathlib.Path], None] = lambda _cluster, _folder: None,
 ) -> Generator[tuple[Manifest, pathlib.Path]]:
     """Yield the manifest and the file of a new snapshot, in a temporary directory.
 
-    `progress` is called with the bytes read so far, and may raise to cancel the snapshot. `begun`
+    `check` is called regularly while it is read, and may raise to cancel the snapshot. `begun`
     is called with the cluster and the directory whenever a member has begun to send. For the other
     arguments, see `create_backup`.
     """
@@ -219,14 +219,15 @@ def stage_snapshot(
         # Leave a second margin for etcd's writes, unless the database is small.
         _check_space(workdir, status.db_size + min(status.db_size, files.SPACE_MARGIN))
 
-        def watch_disk(done: int) -> None:
-            progress(done)
+        def watch_disk(_done: int) -> None:
+            check()
             _check_space(workdir, 0)  # etcd may have used the space meanwhile.
 
         def take(must_finish: bool) -> responses.Download:
             path = folder / "snapshot.db"
             announce = functools.partial(begun, cluster, folder)
-            return worker.snapshot(cluster, path, watch_disk, pace, announce, must_finish)
+            with progress.file_phase("Reading the database", f"{path}.part", status.db_size):
+                return worker.snapshot(cluster, path, watch_disk, pace, announce, must_finish)
 
         with snapshot_lock(lock_timeout, lock):
             snapshot, facts = _snapshot(client, take)
@@ -408,25 +409,6 @@ class _Facts(msgspec.Struct, frozen=True):
     compacted: int
     auth_revision: int
     last_write: LastWrite | None = None
-
-
-class _Progress:
-    """Reports progress as a message, at most every few seconds and at completion."""
-
-    def __init__(self, say: Callable[[str], None] | None, what: str) -> None:
-        self._say = say
-        self._what = what
-        self._last = time.monotonic()
-        self._done = False
-
-    def update(self, done: int, total: int = 0) -> None:
-        """Report `done` of `total` bytes. A total of 0 means that it is unknown."""
-        finished = 0 < total <= done
-        late = time.monotonic() - self._last >= _PROGRESS_INTERVAL
-        if self._say and not self._done and (late or finished):
-            self._last = time.monotonic()
-            self._done = finished
-            self._say(f"{sizes.format_amounts(done, total)} {self._what}")
 
 
 def _snapshot(

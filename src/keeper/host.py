@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Protocol
 import msgspec
 
 import errors
+import progress
 from backup import create, schedule, source, worker
 from backup.remote.daemon import Uploader
 from cluster.model.mode import RESTORES
@@ -44,6 +45,7 @@ if TYPE_CHECKING:
 log = logging.getLogger("etcd-keeper")
 
 _DEFRAG_WAIT = 600.0  # seconds that a backup waits for a defragmentation of this member
+_PROGRESS_INTERVAL = 5.0  # seconds between log messages during a backup
 # The longest time, in seconds, that a restore is assumed to need to download and prepare its
 # snapshot. It allows for the largest database over a slow link.
 _RESTORE_TIMEOUT = 6 * 3600.0
@@ -142,7 +144,8 @@ class Etcd:
             RemoteError: the upload failed.
         """
         pace = schedule.rate_limits(client.status(config.local).db_size, config.interval)
-        with writeback.flush_steadily(config.own_workdir):
+        logged = progress.reporting(lambda report: log.info("%s", report), _PROGRESS_INTERVAL)
+        with writeback.flush_steadily(config.own_workdir), logged:
             return create.create_backup(
                 client,
                 self.cluster(config),
@@ -174,7 +177,7 @@ class Etcd:
                 workdir,
                 create.Origin(config.unit, config.data_root, config.highest_revision),
                 pace=schedule.rate_limits(size, config.local_snapshot_interval).read,
-                progress=lambda _: give_way(),
+                check=give_way,
                 lock=self._lock,
                 lock_timeout=0.0,
             ) as (manifest, path),

@@ -44,8 +44,7 @@ class ParameterError(errors.Error):
 @functools.cache
 def declarations() -> Mapping[str, Schema]:
     """Return the content of `actions.yaml`."""
-    loader = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
-    return yaml.load(_ACTIONS.read_text(), loader)  # noqa: S506 - both loaders are safe
+    return yaml.load(_ACTIONS.read_text(), yaml.CSafeLoader)
 
 
 def schemas(action: str) -> Mapping[str, Schema]:

@@ -19,6 +19,7 @@ import pytest
 from single_backup import ABOUT, FOLDER, reach, stored, take
 
 import errors
+import progress
 from backup import create, verify
 from backup.admin import operations, output
 from backup.catalog import compression
@@ -68,8 +69,9 @@ def fill(etcd, text: str, count: int = 300) -> int:
 @pytest.mark.needs("zstd")
 def test_backup_is_listed_fetched_and_verified(etcd, any_remote, tmp_path):
     revision = fill(etcd, "abc")
-    said: list[str] = []
-    manifest = take(etcd, any_remote, tmp_path, say=said.append)
+    phases: set[str] = set()
+    with progress.reporting(lambda report: phases.add(report.phase), 0.01):
+        manifest = take(etcd, any_remote, tmp_path)
     backups = Catalog(any_remote, FOLDER, keys=Keys().rotated(time.time()))
     listing = backups.read()
     assert listing.manifests == (manifest,)
@@ -80,7 +82,7 @@ def test_backup_is_listed_fetched_and_verified(etcd, any_remote, tmp_path):
     )
     assert manifest.compression == "zstd"
     assert manifest.members == ("etcd-0",)
-    assert any("iB uploaded to" in line for line in said)
+    assert {"Reading the database", "Uploading the backup"} <= phases
     assert list((tmp_path / "work").iterdir()) == []
 
     fetched = fetch.fetch(stored(manifest), tmp_path / "got", any_remote)

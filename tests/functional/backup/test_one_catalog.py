@@ -69,7 +69,7 @@ def reach(member) -> worker.Cluster:
 
 def take_snapshot(member, root):
     origin = create.Origin("etcd/0", root)
-    arguments = (reach(member), root / "backup", origin, 0.0, lambda _: None, root / "lock", 0.0)
+    arguments = (reach(member), root / "backup", origin, 0.0, lambda: None, root / "lock", 0.0)
     with member.client() as client, create.stage_snapshot(client, *arguments) as staged:
         packed = create.compress_snapshot(*staged, "gzip")
         return LocalStore(root).add(*packed, 3600)

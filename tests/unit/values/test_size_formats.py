@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 
 import progress
-from backup import create
 from values import sizes
 
 
@@ -20,12 +19,6 @@ from values import sizes
 )
 def test_size_unit_suits_the_amount(done, total, text):
     assert sizes.format_amounts(done, total) == text
-
-
-def test_small_backup_logs_its_size():
-    logged = []
-    create._Progress(logged.append, "uploaded").update(20 << 10, 20 << 10)
-    assert logged == ["20 of 20 KiB uploaded"]
 
 
 def test_small_progress_without_a_total_is_not_shown_as_zero():
