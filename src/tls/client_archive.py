@@ -33,7 +33,6 @@ _SUBJECT_PREFIX = re.compile(r"(?:subject\s*=\s*)?/?\s*CN\s*=\s*", re.IGNORECASE
 _EXTRA_ATTRIBUTE = re.compile(r"[,/+]\s*[A-Za-z]+\s*=")
 MAX_NAME_BYTES = 64
 MAX_PREFIX_BYTES = 512
-MAX_DAYS = 3650
 _ENV = """\
 # Load these settings from the directory that contains this file: . ./env
 # etcdctl before 3.4 needs ETCDCTL_API=3. From 3.6 on, it warns about that variable.
@@ -160,19 +159,6 @@ def check_prefix(prefix: str) -> str:
             f"it. No certificate was issued. Pass {shlex.quote('prefix=' + prefix.rstrip('*'))}"
         )
     return prefix
-
-
-def check_days(days: object) -> int:
-    """Validate the parameter `validity-days`, and return it.
-
-    Raises:
-        BundleError: the value is not a whole number from 1 to `MAX_DAYS`.
-    """
-    if isinstance(days, bool) or not isinstance(days, int) or not 1 <= days <= MAX_DAYS:
-        raise BundleError(
-            f"validity-days must be a whole number from 1 to {MAX_DAYS}, not {days!r}"
-        )
-    return days
 
 
 def write(

@@ -6,9 +6,10 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from cluster.analysis import wording
 from machine import state_file
 from machine.state_file import StateFile
-from tls import certificate, inventory
+from tls import certificate
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -36,7 +37,7 @@ class Deadline(msgspec.Struct, frozen=True, order=True):
     def describe(self, now: float) -> str:
         """Return the announcement."""
         verb = "expires" if now < self.at else "expired"
-        return f"{self.subject} {verb} on {inventory.date(self.at)} UTC. {self.remedy}"
+        return f"{self.subject} {verb} on {wording.format_time(self.at)} UTC. {self.remedy}"
 
 
 def if_not_renewed(start: float, end: float, subject: str, remedy: str) -> Deadline:

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import time
 from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+from cluster.analysis import wording
 from tls import certificate, renewal, store
 
 if TYPE_CHECKING:
@@ -156,10 +156,10 @@ def records(entries: Iterable[InventoryEntry], now: float) -> list[dict[str, Any
             "serial": each.details.serial,
             "sans": list(each.details.sans),
             "usages": list(each.details.usages),
-            "begins": date(each.details.not_before),
-            "ends": date(each.details.not_after),
+            "begins": wording.format_time(each.details.not_before),
+            "ends": wording.format_time(each.details.not_after),
             "days": each.days(now),
-            "renewed": date(each.renewed) if each.renewed is not None else "",
+            "renewed": wording.format_time(each.renewed) if each.renewed is not None else "",
             "needed-by": each.needed_by,
             "sha256": each.details.fingerprint,
         }
@@ -178,13 +178,8 @@ def rows(entries: Iterable[InventoryEntry], now: float) -> list[list[str]]:
             each.details.subject or "-",
             each.details.issuer or "-",
             " ".join(each.details.usages) or "any",
-            date(each.details.not_after).partition(" ")[0],
+            wording.format_time(each.details.not_after).partition(" ")[0],
             str(each.days(now)),
         ]
         for each in entries
     ]
-
-
-def date(at: float) -> str:
-    """Format Unix seconds as a date and time in UTC."""
-    return time.strftime("%Y-%m-%d %H:%M", time.gmtime(at))

@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from tls import certificate, inventory
+from cluster.analysis import wording
+from tls import certificate
 from tls.ca import CA, Pair
 from tls.certificate import CertificateError
 
@@ -91,7 +92,9 @@ def _expiry(cert: bytes) -> float:
 
 def _check_expiry(owner: str, expiry: float) -> None:
     if expiry <= time.time():
-        raise CertificateError(f"{owner}-cert expired at {inventory.date(expiry)} UTC. Renew it")
+        raise CertificateError(
+            f"{owner}-cert expired at {wording.format_time(expiry)} UTC. Renew it"
+        )
 
 
 def _classify(field: str) -> tuple[str, bool]:

@@ -31,7 +31,7 @@ from etcd.changelog.segment import SegmentWriter
 from etcd.client import metrics as etcd_metrics
 from etcd.datadir import inspection
 from etcd.datadir.root import DataRoot
-from etcd.datadir.stamp import Stamp
+from etcd.datadir.stamp import STAMP_FILE, Stamp
 from etcd.offline import integrity, snapshot
 from etcd.release import tarball
 from etcd.server import exit_reason, service
@@ -463,7 +463,7 @@ def _read_settings(raw: bytes, _: pathlib.Path) -> None:
 
 
 def _stamps() -> list[bytes]:
-    return [Stamp("token", 3, 7, "etcd-0").to_json().encode()]
+    return [STAMP_FILE.format.encode(Stamp("token", 3, 7, "etcd-0"))]
 
 
 def _read_stamp(raw: bytes, folder: pathlib.Path) -> None:
@@ -473,7 +473,7 @@ def _read_stamp(raw: bytes, folder: pathlib.Path) -> None:
     (kept / "kept.json").write_bytes(raw)
     (kept / "stamp.json").write_bytes(raw)
     root.list_retained()
-    Stamp.from_json(_text(raw))
+    STAMP_FILE.format.decode(_text(raw).encode())
 
 
 def _pages() -> list[bytes]:

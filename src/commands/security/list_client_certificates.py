@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import time
 
+from cluster.analysis import wording
 from commands.framework import registry
 from commands.framework.action_base import ActionHost
 from commands.framework.result import CommandResult
 from etcd.admin import formatting
 from hook.certificates import deadlines, operator_clients
-from tls import inventory
 
 
 @registry.action("list-client-certificates")
@@ -26,8 +26,8 @@ def _list_client_certificates(host: ActionHost) -> CommandResult:
         {
             "serial": each.serial,
             "common-name": each.name,
-            "made": inventory.date(each.issued_at),
-            "ends": inventory.date(each.expires_at),
+            "made": wording.format_time(each.issued_at),
+            "ends": wording.format_time(each.expires_at),
             "unit": each.unit,
             "state": state if each.expires_at > now else "expired",
         }

@@ -147,10 +147,6 @@ class Client:
         response = self.transport.call("KV/DeleteRange", request)
         return response.header.revision if response.deleted else 0
 
-    def create(self, key: str | bytes, value: str | bytes, lease: int = 0) -> int:
-        """Write a key unless it exists. Return the new revision, or 0 if it exists."""
-        return self.put_if_unchanged(key, value, 0, lease)
-
     def put_if_unchanged(
         self, key: str | bytes, value: str | bytes, mod_revision: int, lease: int = 0
     ) -> int:

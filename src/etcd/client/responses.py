@@ -55,11 +55,6 @@ class Probe(msgspec.Struct, frozen=True):
     status: EndpointStatus | None = None
     error: str = ""
 
-    @property
-    def healthy(self) -> bool:
-        """Whether the member responded, has a leader, and reports no errors."""
-        return self.status is not None and bool(self.status.leader) and not self.status.errors
-
 
 class Membership(msgspec.Struct, frozen=True):
     """A member list. Only `Client.observe` sets `leader`, `alarms` and `comparison`.

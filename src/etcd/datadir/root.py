@@ -195,13 +195,8 @@ class DataRoot:
             OSError: there is no current data, or the fence file cannot be created.
         """
         with files.open_directory(self.current) as folder:
-            with os.fdopen(
-                os.open(
-                    data_stamp.STAMP_FILE.path.name, os.O_RDONLY | os.O_NOFOLLOW, dir_fd=folder
-                )
-            ) as file:
-                if Stamp.from_json(file.read()).token != token:
-                    return False
+            if data_stamp.STAMP_FILE.inside(files.descriptor_path(folder)).load().token != token:
+                return False
             flags = os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW
             declared = data_stamp.FENCE_FILE
             marker = os.open(declared.path.name, flags, declared.mode, dir_fd=folder)

@@ -65,15 +65,6 @@ class Stamp(msgspec.Struct, frozen=True):
             return "it was replaced by hand, as with `etcdutl snapshot restore`"
         return ""
 
-    def to_json(self) -> str:
-        """Return the contents of `stamp.json`."""
-        return _STAMP.to_json(self)
-
-    @classmethod
-    def from_json(cls, text: str) -> Stamp:
-        """Parse `stamp.json`; raise ValueError if it is malformed."""
-        return _STAMP.read_json(text)
-
 
 class FenceRecord(msgspec.Struct, frozen=True):
     """The contents of the fence file, which says why etcd must no longer run on a data directory.
@@ -94,28 +85,17 @@ class FenceRecord(msgspec.Struct, frozen=True):
         """The label of the promotion order that this fence obeys, or "" for any other fence."""
         return f"{self.where} at {self.at}" if self.where.startswith(Fenced.STANDBY) else ""
 
-    def to_json(self) -> str:
-        """Return the contents of the fence file."""
-        return _FENCE.to_json(self)
 
-    @classmethod
-    def from_json(cls, text: str) -> FenceRecord:
-        """Parse the fence file; raise ValueError if it is malformed."""
-        return _FENCE.read_json(text)
-
-
-_STAMP = codec.Codec(Stamp)
-_FENCE = codec.Codec(FenceRecord)
 STAMP_FILE = StateFile(
     state_file.DATA_DIR / "current/stamp.json",
-    state_file.json_text(Stamp.from_json, Stamp.to_json),
+    state_file.record(codec.Codec(Stamp)),
     default=None,
     mode=0o600,
     untrusted=True,
 )
 FENCE_FILE = StateFile(
     state_file.DATA_DIR / "current/fenced",
-    state_file.json_text(FenceRecord.from_json, FenceRecord.to_json),
+    state_file.record(codec.Codec(FenceRecord)),
     default=None,
     durability=Durability.IN_PLACE,
 )

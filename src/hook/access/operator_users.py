@@ -132,7 +132,7 @@ def finish_enabling(node: Node, *, db_related: bool) -> None:
 def issue(
     node: Node,
     name: str,
-    days: object,
+    days: int,
     key_type: str,
     access: Access,
     *,

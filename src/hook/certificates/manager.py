@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 from msgspec import structs
 
+from cluster.analysis import wording
 from cluster.model import generation
 from etcd.server import config as etcd_config
 from etcd.server import service
@@ -25,7 +26,7 @@ from hook.certificates.old_ca import OldCa
 from machine import files, state_file
 from machine.state_file import StateFile
 from relations import certificates
-from tls import certificate, csr, inventory, renewal, revocation, store
+from tls import certificate, csr, renewal, revocation, store
 from tls import chain as tls_chain
 from tls.ca import CA, KeyType, Usage
 from tls.generation_uri import GenerationId
@@ -413,7 +414,7 @@ class Keyring:
             )
         if renewal.is_expiring(facts, time.time()):
             what = "the certificate" if facts.usable_until == facts.not_after else "its CA"
-            until = inventory.date(facts.usable_until)
+            until = wording.format_time(facts.usable_until)
             raise certificate.CertificateError(
                 f"{what} expires at {until} UTC, and no replacement has arrived"
             )
@@ -427,7 +428,8 @@ class Keyring:
                 self._signing_request(sans, spent=response.key)  # the next hook publishes it
             if early:
                 return (
-                    f"the new server certificate is not valid until {inventory.date(begins)} UTC. "
+                    f"the new server certificate is not valid until "
+                    f"{wording.format_time(begins)} UTC. "
                     "Compare the clocks of this machine and the CA"
                 )
             return self._migration.waiting_message(chain)
@@ -528,7 +530,7 @@ class Keyring:
         message = response.message
         serves = facts is not None and facts.usable_until > time.time()
         if facts is not None and serves and facts.signer != ours.fingerprint:
-            until = inventory.date(facts.usable_until)
+            until = wording.format_time(facts.usable_until)
             message = f"{message}; the current certificate is valid until {until} UTC"
         remedies = ", or ".join(
             filter(None, (response.remedy, "" if serves else response.remove_command))

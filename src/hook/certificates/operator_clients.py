@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 def issue_certificate(
     node: Node,
     name: str,
-    days: object,
+    days: int,
     key_type: str = "ec",
     *,
     classic: bool = False,
@@ -39,12 +39,11 @@ def issue_certificate(
     `inherited_ca` is, on a standby, the client CA that it will have after its promotion.
 
     Raises:
-        client_archive.BundleError: the number of days cannot be used, this unit has no
-            certificates yet, or too many certificates are valid.
+        client_archive.BundleError: this unit has no certificates yet, or too many certificates are
+            valid.
         databag.PeerError: this unit's databag cannot be read.
     """
     signer = _client_ca(node, inherited_ca)
-    lifetime = client_archive.check_days(days)
     valid = valid_certificates(node)
     if len(valid) >= issued.MAX_VALID:
         raise client_archive.BundleError(
@@ -53,7 +52,7 @@ def issue_certificate(
             ", and revoke those that are not in use"
         )
     kind = KeyType(key_type)
-    pair = signer.sign("" if access.gateway else name, (), Usage.CLIENT, lifetime, key_type=kind)
+    pair = signer.sign("" if access.gateway else name, (), Usage.CLIENT, days, key_type=kind)
     urls = client_endpoints.archive_urls(node)
     if not (ca := server_ca(node, inherited_ca)):
         raise client_archive.BundleError(

@@ -38,7 +38,7 @@ To try it, run: prometheus --config.file=prometheus.yml
 
 
 def issue(
-    node: Node, name: str, days: object, key_type: str, inherited_ca: CA | None = None
+    node: Node, name: str, days: int, key_type: str, inherited_ca: CA | None = None
 ) -> tuple[pathlib.Path, IssuedCertificate]:
     """On the leader, issue a certificate and pack it. Return the tarball's path and the record.
 
@@ -60,7 +60,7 @@ def issue(
             f"There are already {len(known)} certificates for metrics. No certificate was issued. "
             "Revoke those that are not in use with revoke-client-certificate"
         )
-    pair = scrapers.create(name, client_archive.check_days(days), KeyType(key_type))
+    pair = scrapers.create(name, days, KeyType(key_type))
     application, model, model_uuid = node.peers.identity
     topology = {
         "juju_model": model,

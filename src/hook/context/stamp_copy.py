@@ -17,7 +17,6 @@ from cluster.model.repair import Repair
 from etcd.datadir import stamp as data_stamp
 from etcd.datadir.stamp import Stamp
 from hook.context import local_state, repair_log
-from machine import state_file
 from machine.state_file import StateFile
 
 if TYPE_CHECKING:
@@ -25,7 +24,7 @@ if TYPE_CHECKING:
 
 _COPY = StateFile(
     local_state.STATE_DIR / "{member}-stamp.json",
-    state_file.json_text(Stamp.from_json, Stamp.to_json),
+    data_stamp.STAMP_FILE.format,
     default=None,
     mode=0o600,
     folder_mode=0o755,

@@ -41,8 +41,8 @@ def test_status_agrees_with_member_list(cluster):
 def test_client_reads_writes_and_compacts_keys(cluster):
     cluster.bootstrap(1)
     client = cluster.client()
-    assert client.create("a", "1")
-    assert not client.create("a", "2")
+    assert client.put_if_unchanged("a", "1", 0)
+    assert not client.put_if_unchanged("a", "2", 0)
     found = client.get("a")
     assert found is not None and found.value == b"1"
     assert client.put_if_unchanged("a", "3", found.mod_revision)
@@ -203,7 +203,7 @@ def test_stopped_member_is_unreachable(cluster):
     client = cluster.client(timeout=2)
     with pytest.raises(errors.UnreachableError, match="connection refused"):
         client.members()
-    assert [p.healthy for p in client.statuses()] == [False]
+    assert not any(p.status and p.status.leader for p in client.statuses())
     assert node.client_url in client.statuses()[0].error
 
 
@@ -231,7 +231,7 @@ def test_full_database_raises_nospace_alarm(cluster):
             client.put("big", b"x" * 1_000_000)
     assert [a.kind for a in client.alarms()] == ["NOSPACE"]
     probe = client.statuses()[0]
-    assert not probe.healthy and "NOSPACE" in str(probe.status)
+    assert "NOSPACE" in str(probe.status)
     client.compact(client.revision(), physical=True)
     client.defragment(cluster.nodes[0].client_url)
     assert client.disarm() == 1

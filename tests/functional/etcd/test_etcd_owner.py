@@ -20,7 +20,7 @@ import pytest
 import errors
 from etcd.datadir import inspection, stamp
 from etcd.datadir.root import DataRoot
-from etcd.datadir.stamp import Stamp
+from etcd.datadir.stamp import STAMP_FILE, Stamp
 from etcd.offline import salvage
 from etcd.release import dry_run
 from etcd.server import config as etcd_config
@@ -124,11 +124,11 @@ def former(at: pathlib.Path) -> DataRoot:
     for folder in ("current/etcd", "kept/20260101T000000.000000Z-g1-cccccccc/etcd"):
         (path / folder).mkdir(parents=True)
         (path / folder / "file").write_text("data")
-        (path / folder).parent.joinpath("stamp.json").write_text(ONE.to_json())
+        (path / folder).parent.joinpath("stamp.json").write_bytes(STAMP_FILE.format.encode(ONE))
     for mark in (inspection.CLOSED_MARKER, stamp.FENCE_FILE):  # empty, as on a full disk
         mark.inside(path / "current").path.touch()
     (path / "prepared" / TWO.token / "etcd").mkdir(parents=True)
-    (path / "prepared" / TWO.token / "stamp.json").write_text(TWO.to_json())
+    (path / "prepared" / TWO.token / "stamp.json").write_bytes(STAMP_FILE.format.encode(TWO))
     for folder, folders, names in os.walk(path):
         for each in (folder, *(os.path.join(folder, name) for name in (*folders, *names))):
             os.chown(each, other_user.UID, other_user.UID)

@@ -55,15 +55,15 @@ def freeze(node) -> None:
 def test_client_reconnects_without_back_off(cluster):
     (node,) = cluster.bootstrap(1).nodes
     client = cluster.client()
-    assert client.create("/a", "1")
+    assert client.put_if_unchanged("/a", "1", 0)
     node.stop(signal.SIGKILL)
     for _ in range(10):
         with pytest.raises(errors.UnreachableError) as failed:
-            client.create("/b", "1")
+            client.put_if_unchanged("/b", "1", 0)
         assert not failed.value.sent
     node.start()
     cluster.await_healthy()
-    assert client.create("/b", "1") and not client.create("/b", "1")
+    assert client.put_if_unchanged("/b", "1", 0) and not client.put_if_unchanged("/b", "1", 0)
 
 
 def test_idle_client_survives_a_restart(cluster):
@@ -113,13 +113,13 @@ def test_transaction_skips_an_unresponsive_endpoint(cluster):
     with socket.create_server(("127.0.0.1", 0)) as silent:
         endpoints = [f"127.0.0.1:{silent.getsockname()[1]}", node.client_url]
         with Client(endpoints, cluster.tls, timeout=4) as client:
-            assert client.create("/a", "1")
+            assert client.put_if_unchanged("/a", "1", 0)
 
 
 def test_conditional_writes_and_leases_work(cluster):
     client = cluster.bootstrap(1).client()
     lease = client.grant(600)
-    revision = client.create("/a", "1", lease)
+    revision = client.put_if_unchanged("/a", "1", 0, lease)
     assert not client.delete_if_unchanged("/a", revision - 1)
     assert client.keep_alive(lease) == 600
     assert client.delete_if_unchanged("/a", revision)

@@ -11,7 +11,7 @@ def test_redaction_removes_keys_and_values_from_debug_log(cluster):
     cluster.bootstrap(1, log_level="debug")
     client = cluster.client()
     client.put("/planted/put", "planted-value", client.grant(60))
-    client.create("/planted/txn", "planted-value")
+    client.put_if_unchanged("/planted/txn", "planted-value", 0)
     client.get_prefix("/planted/")
     client.delete("/planted/put")
     cluster.etcdctl("user", "add", "planted-user:planted-password")

@@ -13,7 +13,7 @@ from cluster.model.generation import Generation, Source, SourceDetail
 from cluster.model.mode import Mode, Stage
 from cluster.model.role_record import Order, Promotion, RoleRecord
 from cluster.modes import promotion, table
-from etcd.datadir.stamp import FenceRecord
+from etcd.datadir.stamp import FENCE_FILE
 from relations.peer import schema
 from simulation.membership import mixed, mode_bugs
 from support.any_record import replace
@@ -53,7 +53,8 @@ def test_reinstate_overrules_only_the_known_orders():
 
 def test_released_fence_file_names_its_order():
     text = '{"at": "2026-12-29T07:31:02Z", "number": 1, "where": "standby b in model m"}'
-    assert FenceRecord.from_json(text).order == promotion.label(Order("b", "m", 1798529462.0))
+    fence = FENCE_FILE.format.decode(text.encode())
+    assert fence.order == promotion.label(Order("b", "m", 1798529462.0))
 
 
 def test_stored_role_record_is_read():

@@ -96,13 +96,11 @@ READERS = {
     "archive.json": lambda path: archiver_status.FILE.at(path).load(),
     "backup-keys.json": lambda path: keeper_files.KEYS.at(path).load(),
     "fence.json": lambda path: fencing.KNOWN_PEERS_FILE.at(path).load(),
-    "fenced.json": lambda path: stamp.FENCE_FILE.at(path).load(),
     "heartbeat.json": lambda path: owner.Heartbeat.from_json(path.read_text(), 0.0),
     "keeper.json": lambda path: keeper_files.CONFIG.at(path).load(),
     "owner.json": lambda path: owner.FolderOwner.from_json(path.read_text()),
     "pin.json": lambda path: pins.BackupPin.from_json(path.read_text()),
     "remote.json": lambda path: keeper_files.REMOTE.at(path).load(),
-    "stamp.json": lambda path: stamp.STAMP_FILE.at(path).load(),
     "status.json": lambda path: keeper_status.FILE.at(path).load(),
 }
 
@@ -110,6 +108,12 @@ READERS = {
 @samples(*READERS)
 def test_stored_record_file_round_trips(path):
     assert_kept(path.read_text(), READERS[path.name](path).to_json())
+
+
+@samples("stamp.json", "fenced.json")
+def test_stored_data_marker_round_trips(path):
+    file = stamp.STAMP_FILE if path.name == "stamp.json" else stamp.FENCE_FILE
+    assert_kept(path.read_text(), rewrite(file, path))
 
 
 @samples("admin.json")

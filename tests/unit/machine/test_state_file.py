@@ -157,7 +157,7 @@ OTHER_FILES = {
     " diff.create_private report_sections ownership.may_hold_data mirror._replay",
     "the conversion of old files": "migration.write_mode_file migration.record_listening_urls",
     "locks": "hook_lock drain.collect_requests drain._open_request",
-    "declared, but appended to or opened by descriptor": "journal.append root.fence",
+    "declared, but appended to": "journal.append",
 }
 """The modules, or their functions, that may use files directly. None of them may keep state."""
 _PATH_METHODS = ("read_text", "read_bytes", "write_text", "write_bytes", "touch")

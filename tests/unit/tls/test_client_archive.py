@@ -188,17 +188,6 @@ def test_accepted_common_name_can_be_signed(name):
     assert facts.common_name == checked
 
 
-@pytest.mark.parametrize("days", [0, -1, 3651, 1.5, "7", None, True])
-def test_invalid_days_are_rejected(days):
-    with pytest.raises(client_archive.BundleError, match="whole number from 1 to 3650"):
-        client_archive.check_days(days)
-
-
-@pytest.mark.parametrize("days", [1, 365, 3650])
-def test_valid_days_are_accepted(days):
-    assert client_archive.check_days(days) == days
-
-
 def test_copy_command_is_relative_to_home():
     assert (
         client_archive.copy_command("etcd/0") == "juju scp etcd/0:etcd_client_credentials.tar.gz ."

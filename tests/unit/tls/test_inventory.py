@@ -7,6 +7,7 @@ import time
 
 import pytest
 
+from cluster.analysis import wording
 from etcd.admin import formatting
 from tls import ca, certificate, inventory, renewal, store
 from tls.ca import ClusterCAs, Usage
@@ -49,7 +50,7 @@ def test_records_have_usages_names_and_renewal(disk):
     assert server["issuer"] == client_ca["subject"] == client_ca["issuer"]
     assert server["days"] in (363, 364, 365) and client_ca["days"] > 3600
     facts = disk.load("server")
-    assert server["renewed"] == inventory.date(renewal.due_at(facts))
+    assert server["renewed"] == wording.format_time(renewal.due_at(facts))
 
 
 def test_rows_fill_every_column(disk):

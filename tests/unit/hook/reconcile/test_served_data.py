@@ -12,7 +12,7 @@ from cluster.model.generation import Generation, Source
 from cluster.model.role_record import RoleRecord
 from cluster.model.view import Ahead, Unit
 from etcd.datadir.root import DataRoot
-from etcd.datadir.stamp import Stamp
+from etcd.datadir.stamp import STAMP_FILE, Stamp
 from hook.context.unit import HookState
 from hook.reconcile import served_data
 from hook.standby import orders
@@ -40,7 +40,7 @@ def report(root, begun):
 
 
 def test_stamp_of_1_0_counts_on_the_machine_that_started_it(root):
-    root.create_current(Stamp.from_json(STAMP_OF_1_0))
+    root.create_current(STAMP_FILE.format.decode(STAMP_OF_1_0.encode()))
     assert report(root, begun=2) == Ahead(2, "two", 2)
     assert report(root, begun=0) is None
 
