@@ -24,14 +24,14 @@ from typing import TYPE_CHECKING, TypeVar
 import msgspec
 
 import background
-from values import durations, sizes
+from values import durations
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Iterable, Iterator
 
 _T = TypeVar("_T")
 
-BYTES = sizes.BYTES
+BYTES = "bytes"
 _RATE_WINDOW = 30.0  # seconds of recent progress from which the time left is estimated
 _MIN_WINDOW = 1.0  # seconds of progress before the first estimate
 
@@ -67,7 +67,7 @@ class PhaseReport(msgspec.Struct, frozen=True):
         if self.done is not None:
             done = min(self.done, self.total or self.done)
             share = "" if self.fraction is None else f" ({int(self.fraction * 100)}%)"
-            parts.append(sizes.format_amounts(done, self.total, self.unit) + share)
+            parts.append(format_amounts(done, self.total, self.unit) + share)
         if self.left is None:
             parts.append(f"{_format_time(self.elapsed)} so far")
         else:
@@ -77,6 +77,17 @@ class PhaseReport(msgspec.Struct, frozen=True):
     def __str__(self) -> str:
         """Return one line for a log or a status."""
         return f"{self.phase}: {self.figures}"
+
+
+def format_amounts(done: int, total: int = 0, unit: str = BYTES) -> str:
+    """Return a text such as `410 of 1,024 MiB`, or `410 MiB` if the total is 0 (unknown).
+
+    Bytes are shown in a unit that is small enough for the amount not to appear as 0.
+    """
+    scale = (total or done) if unit == BYTES else 0
+    shift, unit = (20, "MiB") if scale >> 20 else (10, "KiB") if scale >> 10 else (0, unit)
+    of = f" of {total >> shift:,}" if total else ""
+    return f"{done >> shift:,}{of} {unit}"
 
 
 def _format_time(seconds: float) -> str:

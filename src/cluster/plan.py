@@ -19,9 +19,9 @@ from cluster.analysis.data_gate import DataVerdict
 from cluster.ca import rotation
 from cluster.model import generation
 from cluster.model.advisory import Advisory
+from cluster.model.generation import TakeoverPhase
 from cluster.model.mode import Mode, Stage
 from cluster.model.steps import Commit, Propose, ScheduleReconcile, Steps
-from cluster.model.takeover_record import TakeoverPhase
 from cluster.model.view import View
 from cluster.modes import promotion
 from cluster.modes.table import (

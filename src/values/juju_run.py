@@ -6,11 +6,22 @@ actions.yaml.
 
 from __future__ import annotations
 
+import json
+import re
+import shlex
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
 SLOW = (
     *("compact", "create-backup", "debug", "defrag", "diff-backup", "promote", "report"),
     *("restore", "snapshot", "undelete", "usage", "verify-backup"),
 )
 """The actions that can outlast the minute for which `juju run` waits by default."""
+_YAML_KEYWORDS = "true|false|yes|no|on|off|null"
+_PLAIN_STRING = re.compile(rf"(?!(?i:{_YAML_KEYWORDS})\Z)([0-9]{{8}}T|[A-Za-z/])[A-Za-z0-9_./-]+")
+"""Paths, names and backup IDs that YAML reads as strings without quotes."""
 
 
 def is_slow(action: str) -> bool:
@@ -33,3 +44,13 @@ def command(target: str, action: str) -> str:
 def quoted(target: str, action: str) -> str:
     """Return `command` in backticks, for use in a sentence."""
     return f"`{command(target, action)}`"
+
+
+def format_params(params: Mapping[str, Any]) -> list[str]:
+    """Return action parameters as shell words for `juju run`, which parses each value as YAML."""
+
+    def text(value: Any) -> str:
+        plain = isinstance(value, str) and _PLAIN_STRING.fullmatch(value)
+        return value if plain else json.dumps(value, ensure_ascii=False)
+
+    return [shlex.quote(f"{name}={text(value)}") for name, value in params.items()]

@@ -11,9 +11,8 @@ import errors
 from backup.catalog.signing import Keys
 from backup.remote import selection
 from cluster.model import view
-from cluster.model.overlap import Overlap
 from cluster.model.role_record import RoleRecord
-from cluster.model.rotation_record import Rotation
+from cluster.model.rotation_record import Overlap, Rotation
 from cluster.model.view import RestartLock
 from etcd.datadir.root import DataRoot
 from hook.backups.manager import Backups

@@ -56,7 +56,7 @@ class FolderOwner(msgspec.Struct, frozen=True):
     generations, and those that it inherited or took over. It is empty before release 1.3.
 
     `retention` is the owner's, or None if it is unknown, as before release 2.0. For that and for
-    `earlier`, see `backup.catalog.inheritance`.
+    `earlier`, see `backup.catalog.write_access`.
     """
 
     application: str

@@ -2,7 +2,7 @@
 
 Both remotes, and `list-backups`, use this one answer. A backup stays if any of these holds:
 
-- `backup-retention` keeps it, or an inherited retention does (`backup.catalog.inheritance`);
+- `backup-retention` keeps it, or an inherited retention does (`backup.catalog.write_access`);
 - it is pinned, or is the newest backup or the newest verified one;
 - a point in time that `archive-retention` promises needs it (`backup.pitr.pruning`);
 - its cluster was replaced in the last week, so the operator may still try another backup;

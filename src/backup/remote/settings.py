@@ -12,12 +12,13 @@ from typing import TYPE_CHECKING
 from msgspec import structs
 
 import records
-from backup.remote import config_text, credentials, encryption, error_map, paths, slips, variables
+from backup.remote import config_text, credentials, encryption, error_map, paths, slips
 from backup.remote.encryption import Passphrases
-from backup.remote.error_map import RemoteError
+from backup.remote.error_map import Kind, RemoteError
 from machine import codec, untrusted
 from machine.untrusted import InputError
 from tls import certificate
+from values import shell_words
 from values.invalid import quote
 
 if TYPE_CHECKING:
@@ -35,6 +36,12 @@ _FILE_OPTION = re.compile(
 
 The value alone is not enough to tell, because a secret key may also start with a slash.
 """
+_VARIABLE = re.compile(r"(?:AWS|AZURE|GOOGLE|OS)_[A-Z0-9_]+")
+"""Matches the variables that rclone's backends read."""
+_VARIABLE_FORM = "NAME=value, where NAME starts with AWS_, AZURE_, GOOGLE_ or OS_"
+_ASSIGNMENT = re.compile(rf"(export\s+)?({_VARIABLE.pattern})\s*=(.*)")
+_NEXT_ASSIGNMENT = re.compile(r"(?<=\s)(?:export\s+)?[A-Z]+_[A-Z0-9_]+=")
+_NEEDS_SHELL = "needs a shell, which the charm does not run. Write the value in single quotes"
 
 
 class RemoteSettings(records.Redacted, frozen=True):
@@ -372,7 +379,7 @@ def from_config(
     """
     _check_readable(config)
     options = slips.correct(config_text.read_options(config))
-    assigned = variables.parse(environment)
+    assigned = _parse_variables(environment)
     if "AWS_CA_BUNDLE" in dict(assigned):
         raise RemoteError(
             error_map.Kind.CONFIG,
@@ -425,8 +432,8 @@ def _problem(settings: RemoteSettings) -> str:
         r"off|\d+(\.\d+)?[bkmgtpBKMGTP]?", settings.bandwidth
     ):
         return f"the bandwidth limit {settings.bandwidth!r} must be a number with B, K, M or G"
-    if not all(variables.NAME.fullmatch(name) and value for name, value in settings.environment):
-        return f"each line in the environment field of rclone-config must be {variables.FORM}"
+    if not all(_VARIABLE.fullmatch(name) and value for name, value in settings.environment):
+        return f"each line in the environment field of rclone-config must be {_VARIABLE_FORM}"
     return "" if path.startswith("/") else _path_problem(path, settings.sections)
 
 
@@ -457,3 +464,58 @@ def _is_unsafe_value(value: str) -> bool:
     """Return whether a value has line breaks, quotes or substitutions that INI would interpret."""
     control = re.search(r"[\x00-\x1f\x7f-\x9f\u2028\u2029]", value)
     return bool(control) or value[:1] in ('"', "`") or "%(" in value
+
+
+def _parse_variables(text: str) -> tuple[tuple[str, str], ...]:
+    """Return the name and the value of each variable.
+
+    It may be written like a shell file, with `export`, quotes and comments. Nothing is executed or
+    expanded. Without `export` or quotes, characters such as `$` are part of the value. So are
+    spaces, unless another variable follows them.
+
+    Raises:
+        RemoteError: of kind CONFIG. It never quotes the line, which may hold a password.
+    """
+    found: list[tuple[str, str]] = []
+    for number, text_line in enumerate(text.splitlines(), 1):
+        # Files that were joined can have a byte order mark on any line.
+        line = text_line.removeprefix("\ufeff").strip()
+        if not line or line.startswith("#"):
+            continue
+        try:
+            exported = line.startswith("export")
+            found += [
+                _read_assignment(each, exported=exported) for each in _split_assignments(line)
+            ]
+        except ValueError as error:
+            raise RemoteError(
+                Kind.CONFIG, f"line {number} of the environment field of rclone-config {error}"
+            ) from error
+    return tuple(found)
+
+
+def _split_assignments(line: str) -> list[str]:
+    """Return the assignments in a line, without a comment. It is never split inside quotes."""
+    parts: list[str] = []
+    start = end = 0
+    for word in shell_words.scan(line):
+        if _NEXT_ASSIGNMENT.match(line, word.start()) and line[start:end] != "export":
+            parts.append(re.sub("[;,]$", "", line[start:end]))
+            start = word.start()
+        end = word.end()
+    return [*parts, line[start:end]]
+
+
+def _read_assignment(text: str, *, exported: bool) -> tuple[str, str]:
+    """Return the name and the value. Raise ValueError with the end of a sentence."""
+    match = _ASSIGNMENT.fullmatch(text)
+    if not match or "\0" in text:
+        raise ValueError(f"must be {_VARIABLE_FORM}")
+    value = match[3].strip()
+    if exported or match[1] or shell_words.is_quoted(value):
+        if shell_words.needs_shell(value):
+            raise ValueError(_NEEDS_SHELL)
+        value = shell_words.unquote(value)
+    if not value:
+        raise ValueError(f"gives {match[2]} an empty value. Set a value, or remove the variable")
+    return match[2], value

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
-from cluster.model.overlap import Overlap
+from cluster.model.rotation_record import Overlap
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

@@ -11,9 +11,8 @@ from cluster.analysis import absence
 from cluster.analysis.absence import Absence
 from cluster.model import generation as generation_model
 from cluster.model import steps
-from cluster.model.generation import Generation, InitialMember
+from cluster.model.generation import Generation, InitialMember, TakeoverPhase
 from cluster.model.mode import Stage
-from cluster.model.takeover_record import TakeoverPhase
 from cluster.model.view import Disk, DiskFacts, KnownVoters, Member, Policy, Service, Unit, View
 
 if TYPE_CHECKING:

@@ -26,7 +26,7 @@ from typing import TYPE_CHECKING
 import msgspec
 from msgspec import structs
 
-from cluster.model.overlap import Overlap, describe_unconfirmed
+from cluster.model.rotation_record import Overlap, describe_unconfirmed
 from values import juju_run
 
 if TYPE_CHECKING:

@@ -21,7 +21,7 @@ import datetime
 import math
 
 from cluster.analysis import queries, wording
-from cluster.model import overlap, rotation_record, steps
+from cluster.model import rotation_record, steps
 from cluster.model.mode import RESTORES, Operation, Role
 from cluster.model.rotation_record import Rotation
 from cluster.model.steps import Steps
@@ -154,7 +154,9 @@ def _describe_stage(view: View, record: Rotation) -> str:
         until = _deadline(view, record)
         finish = wording.action_command(view, "finish-rotation")
         if _awaits_applications(view, record):
-            return overlap.describe_unconfirmed(view.overlap.unconfirmed, "the new CA", finish)
+            return rotation_record.describe_unconfirmed(
+                view.overlap.unconfirmed, "the new CA", finish
+            )
         if until <= record.since + RELATION_DELAY:
             return "issuing new certificates to related applications. Restart their clients now"
         at = datetime.datetime.fromtimestamp(until, datetime.timezone.utc)

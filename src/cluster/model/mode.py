@@ -11,8 +11,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 import msgspec
 
 from cluster.model import rotation_record
-from cluster.model.generation import Source
-from cluster.model.takeover_record import TakeoverPhase
+from cluster.model.generation import Source, TakeoverPhase
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence

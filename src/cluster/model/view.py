@@ -16,8 +16,8 @@ import records
 from cluster.model import generation as model_generation
 from cluster.model import versions
 from cluster.model.mode import Mode, Stage, derive
-from cluster.model.overlap import Overlap
 from cluster.model.role_record import RoleRecord
+from cluster.model.rotation_record import Overlap
 
 if TYPE_CHECKING:
     from cluster.model.generation import Generation, SourceDetail

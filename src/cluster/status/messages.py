@@ -20,9 +20,8 @@ from cluster.analysis import (
 )
 from cluster.analysis.data_gate import DataVerdict
 from cluster.model import view as view_model
-from cluster.model.generation import Generation, Source, member_name
+from cluster.model.generation import Generation, Source, TakeoverPhase, member_name
 from cluster.model.mode import Operation, Role, Stage
-from cluster.model.takeover_record import TakeoverPhase
 from cluster.model.view import Fault, Service, View
 from cluster.rules import alarms, bootstrap, join, leave, restore, stalls
 from cluster.status import degraded, takeover

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from cluster.analysis import queries, wording
-from cluster.model import steps, takeover_record
+from cluster.model import generation, steps
 from cluster.model.generation import (
     Generation,
     LocalFile,
@@ -24,8 +24,8 @@ if TYPE_CHECKING:
 NOTE_PERIOD = 86400.0
 """Seconds for which the status mentions a notable repair."""
 _REQUESTED_REMOVALS = (
-    takeover_record.TakeoverPhase.REMOVING,
-    takeover_record.TakeoverPhase.CANCELLING,
+    generation.TakeoverPhase.REMOVING,
+    generation.TakeoverPhase.CANCELLING,
 )
 """The phases of a takeover in which members leave because the operator asked for that."""
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from cluster.analysis import queries, wording
-from cluster.model.takeover_record import TakeoverPhase
+from cluster.model.generation import TakeoverPhase
 from cluster.takeover import rules
 
 if TYPE_CHECKING:

@@ -8,12 +8,11 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from cluster.analysis import queries, wording
-from cluster.model.generation import Generation, Source
-from cluster.model.takeover_record import TakeoverPhase
+from cluster.model.generation import Generation, Source, TakeoverPhase
 from cluster.takeover import rules
 
 if TYPE_CHECKING:
-    from cluster.model.takeover_record import Takeover
+    from cluster.model.generation import Takeover
     from cluster.model.view import View
 
 _NO_TAKEOVER = "No takeover is in progress. Check the application's name"

@@ -1,4 +1,4 @@
-"""The rules of a takeover. `cluster.model.takeover_record` lists its phases.
+"""The rules of a takeover. `cluster.model.generation` lists its phases.
 
 The old cluster is someone's production. So while old members exist, the planner uses a short list
 of rules (`cluster.plan`), none of which repairs, restores or upgrades anything. An old member is
@@ -16,7 +16,7 @@ from msgspec import structs
 
 from cluster.analysis import queries
 from cluster.model import steps, versions
-from cluster.model.takeover_record import Takeover, TakeoverPhase
+from cluster.model.generation import Takeover, TakeoverPhase
 from cluster.model.view import Service
 from cluster.rules import join, local_member, rolling_restart
 from cluster.upgrade import release_transfer

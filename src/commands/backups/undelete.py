@@ -24,7 +24,7 @@ from commands.framework.result import CommandResult
 from etcd.admin import formatting
 from machine import untrusted
 from values import juju_run, plurals
-from values.action_params import format_params
+from values.juju_run import format_params
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Sequence

@@ -9,26 +9,29 @@ from __future__ import annotations
 import datetime
 import io
 import itertools
+import json
 import os
 import pathlib
 import tarfile
 import time
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
+
+import msgspec
 
 import errors
 import progress
 from backup.remote import credentials
-from commands.diagnostics import juju_sections, redaction, report_sections
+from commands.diagnostics import redaction, report_sections
 from commands.framework import registry, saved_files
 from commands.framework.result import CommandResult
 from etcd.admin import formatting
-from machine import files
+from machine import files, processes
 from values import durations
 from values.invalid import InvalidValueError
 
 if TYPE_CHECKING:
     from commands.diagnostics.report_sections import Sections
-    from commands.framework.action_base import ActionHost
+    from commands.framework.action_base import ActionHost, CharmInterface
 
 _README = """\
 Support report of {unit}, created at {now:%Y-%m-%dT%H:%M:%SZ}. The logs cover the last {since}.
@@ -36,6 +39,7 @@ Support report of {unit}, created at {now:%Y-%m-%dT%H:%M:%SZ}. The logs cover th
 It holds no etcd keys or values, private keys, passwords or credentials. Text that could hold any
 of these is replaced by {redacted}. It does hold addresses, host names and the names of remotes.
 """
+_STATUS_TIMEOUT = 60.0  # seconds
 
 
 class ReportError(errors.Error):
@@ -45,7 +49,7 @@ class ReportError(errors.Error):
 @registry.action("report")
 @registry.action("debug")
 def _report(host: ActionHost, target: str, since: str) -> CommandResult:
-    return run(host.charm.unit.name, target, since, juju_sections.for_charm(host.charm))
+    return run(host.charm.unit.name, target, since, _juju_sections(host.charm))
 
 
 def run(unit: str, target: str, since: str, more: Sections | None = None) -> CommandResult:
@@ -150,3 +154,60 @@ def _save(tarball: bytes, stem: str, parent_fd: int) -> str:
         os.unlink(name, dir_fd=parent_fd)
         raise
     return name
+
+
+def _juju_sections(charm: CharmInterface) -> Sections:
+    """Return the sections. None needs a `Node`, which invalid options or a lost disk prevent."""
+    return {
+        # Collect the status first, before the action adds its own progress to it.
+        "juju/status.json": lambda: _statuses(charm),
+        "juju/options.json": lambda: _options(charm),
+        "juju/peers.json": lambda: _peers(charm),
+    }
+
+
+def _statuses(charm: CharmInterface) -> str:
+    """Return this unit's status as text. On the leader, add the other units' statuses."""
+    model = charm.model
+    own = charm.model.unit.status
+    found: dict[str, Any] = {
+        "juju-version": str(model.juju_version),
+        "model": model.name,
+        "leader": model.unit.is_leader(),
+        "status": {"status": own.name, "message": own.message},
+        "relations": [
+            f"{relation.name}:{relation.id} {relation.app.name}"
+            for relations in model.relations.values()
+            for relation in relations
+        ],
+    }
+    # Call `status-get` directly, because ops omits the statuses of the other units.
+    if found["leader"]:
+        command = ["status-get", "--application", "--include-data", "--format=json"]
+        done = processes.hook_tool(command, _STATUS_TIMEOUT)
+        found |= {} if done.returncode else json.loads(done.stdout)
+    return formatting.to_json(redaction.clean_record(found))
+
+
+def _options(charm: CharmInterface) -> str:
+    """Return the options. Those of type `secret` hold only the secret's ID."""
+    options = charm.model.config.items()
+    return formatting.to_json({name: redaction.clean_option(value) for name, value in options})
+
+
+def _peers(charm: CharmInterface) -> str:
+    """Return the state in the peer relation as JSON.
+
+    This covers the current cluster, any proposed restore or recovery, any upgrade, the restart
+    lock, and the data that each unit has published about itself.
+    """
+    peers = charm.peers
+    records = {
+        "generation": peers.generation(),
+        "proposal": peers.proposal(),
+        "upgrade": peers.upgrade(),
+        "restart-lock": peers.restart_lock(),
+        **{unit.name: unit for unit in peers.units()},
+    }
+    plain = msgspec.to_builtins(records, enc_hook=str)
+    return json.dumps(redaction.clean_record(plain), indent=2)

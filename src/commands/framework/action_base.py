@@ -18,7 +18,7 @@ from hook.run import Charm
 from keeper import mode_file
 from machine import untrusted
 from values import juju_run
-from values.action_params import format_params
+from values.juju_run import format_params
 
 if TYPE_CHECKING:
     import contextlib

@@ -23,7 +23,7 @@ from hook.reconcile import fast_path
 from hook.restore import local_file, propose, sharing
 from hook.standby import orders
 from values import juju_run
-from values.action_params import format_params
+from values.juju_run import format_params
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

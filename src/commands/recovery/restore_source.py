@@ -9,23 +9,27 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 from msgspec import structs
 
+import errors
 from backup.local.store import ID_PREFIX
-from backup.restore import client_keys
+from backup.restore import client_keys, firewall
+from cluster.access.model import CHARM_PREFIX
 from cluster.model.generation import PointInTime, UnitSnapshot
+from commands.framework import parameters
 from commands.framework.action_base import ActionError, CharmInterface
-from commands.recovery import source_checks
 from hook.backups.sources import RestoreSources
-from hook.lifecycle import install
+from hook.lifecycle import install, installed_releases
 from hook.restore import local_file, propose, sharing, space_checks
+from values import juju_run
+from values.juju_run import format_params
 
 if TYPE_CHECKING:
     import pathlib
     from collections.abc import Generator, Mapping
 
+    from backup.admin.restore_target import RestoreTarget
     from backup.restore.snapshot_file import VerifiedFile
     from cluster.model.generation import Snapshot
     from hook.context.unit import Node
-
 
 _SOURCES = ("path", "backup-id", "revision", "time")
 _NO_HASH = (
@@ -91,8 +95,8 @@ def open_source(
             )
         notes = _file_notes(file, params)
         if not client_keys.in_file(file.copy.path):
-            if source_checks.guards_keys(node, params):
-                raise source_checks.refuse_empty(node, params, str(path), _NO_V2)
+            if _guards_keys(node, params):
+                raise _refuse_empty(node, params, str(path), _NO_V2)
             notes = (*notes, f"{_NO_KEYS}. {_NO_V2}")
         unpacked = file.copy.path if file.copy.unpacked else None
         yield RestoreSource(propose.file_detail(node, str(path), file.info), notes, unpacked, file)
@@ -101,7 +105,7 @@ def open_source(
 def _stored_source(charm: CharmInterface, node: Node, params: Mapping[str, Any]) -> RestoreSource:
     """Return the backup or the point in time that the parameters name."""
     sources = RestoreSources(charm.build_backups(node))
-    guarded = source_checks.guards_keys(node, params)
+    guarded = _guards_keys(node, params)
     backup_id = params.get("backup-id", "")
     detail, target, warnings, is_empty = sources.select(
         backup_id,
@@ -111,9 +115,9 @@ def _stored_source(charm: CharmInterface, node: Node, params: Mapping[str, Any])
         check_keys=guarded,
     )
     if target.newer:
-        raise source_checks.refuse_older(node, params, target)
+        raise _refuse_older(node, params, target)
     if is_empty and guarded:
-        raise source_checks.refuse_empty(node, params, target.plan.description)
+        raise _refuse_empty(node, params, target.plan.description)
     space_checks.check_quota(node, detail.size)
     taken = f"that backup was taken at {backup_time(detail.id)}" if backup_id else ""
     current = node.peers.generation()
@@ -128,7 +132,7 @@ def _stored_source(charm: CharmInterface, node: Node, params: Mapping[str, Any])
     ]
     if isinstance(detail, UnitSnapshot):
         if detail.unit != node.unit:
-            source_checks.check_unit_is_up(node, detail)
+            check_unit_is_up(node, detail)
             detail = structs.replace(detail, needs_keys="yes" if guarded else "")
             notes.append(f"the file is on {detail.unit}, so it is checked only later")
         detail = structs.replace(detail, url=sharing.choose_share_url(node, detail.unit))
@@ -154,3 +158,71 @@ def backup_time(backup_id: str) -> str:
     with contextlib.suppress(ValueError):
         return f"{datetime.datetime.strptime(digits, '%Y%m%dT%H%M%S%z'):%Y-%m-%dT%H:%M:%SZ}"
     return digits
+
+
+# These checks stop a restore, before it acts, that would lose data which the operator did not
+# give up.
+
+
+def _guards_keys(node: Node, params: Mapping[str, Any]) -> bool:
+    """Return whether the cluster may have keys that an empty restore must not remove."""
+    if params.get("allow-empty") or installed_releases.no_unit_has_data(node):
+        return False
+    with contextlib.suppress(errors.EtcdError), node.client() as client:
+        return client.count() > client.count(prefix=CHARM_PREFIX)
+    return True
+
+
+def _refuse_empty(node: Node, params: Mapping[str, Any], name: str, hint: str = "") -> ActionError:
+    """Return the error for data without keys. `name` is the file or the backup."""
+    sentences = (
+        f"The data to restore ({name}) holds no keys, so the restore would empty the cluster",
+        hint,
+        "Nothing was changed",
+        f"To find other data, run {juju_run.quoted(node.application, 'list-backups')}",
+        f"To empty the cluster, start with {_preview(node, {**params, 'allow-empty': True})}",
+    )
+    return ActionError(". ".join(filter(None, sentences)))
+
+
+def _refuse_older(node: Node, params: Mapping[str, Any], target: RestoreTarget) -> ActionError:
+    """Return the error for data that the charm chose, although newer data can be restored."""
+    plan = target.plan
+    others = {name: value for name, value in params.items() if name not in ("backup-id", "time")}
+    sentences = [
+        f"The data that the charm chose ends at revision {plan.revision}, but there is newer "
+        "data. Nothing was changed"
+    ]
+    for each in reversed(target.newer):
+        if move := each.move:
+            command = _preview(node, {"time": "latest", **others, "cluster-name": move.folder})
+            first = "configure that remote, and " if move.remote else ""
+            sentences.append(f"Note that {move.description}")
+            sentences.append(f"To restore the newest data, {first}start with {command}")
+            continue
+        where = f"from the snapshot on {each.unit}" if each.unit else "with all that is stored"
+        source = {"backup-id": each.snapshot_id} if each.unit else {"time": "latest"}
+        command = _preview(node, {**source, **others})
+        sentences.append(f"To restore revision {each.revision}, {where}, start with {command}")
+    source = {"revision": plan.revision} if plan.segments else {"backup-id": plan.base.id}
+    command = _preview(node, {**others, **source})
+    sentences.append(f"To restore revision {plan.revision} anyway, start with {command}")
+    return ActionError(". ".join(sentences))
+
+
+def check_unit_is_up(node: Node, detail: UnitSnapshot) -> None:
+    """Raise `ActionError` if the machine that has a local snapshot cannot be reached."""
+    url = next(unit.peer_url for unit in node.peers.units() if unit.name == detail.unit)
+    if not firewall.is_machine_up(url or ""):
+        raise ActionError(
+            f"The snapshot {detail.id} is on {detail.unit}, whose machine cannot be reached. "
+            "Nothing was changed. Start that machine, or choose another unit's snapshot from "
+            "list-backups"
+        )
+
+
+def _preview(node: Node, params: Mapping[str, Any]) -> str:
+    """Return the quoted command for a dry run with these parameters."""
+    given = {name: value for name, value in params.items() if value and name != "dry-run"}
+    words = format_params(parameters.without_defaults("restore", {**given, "dry-run": True}))
+    return juju_run.quoted(node.application, " ".join(("restore", *words)))

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from cluster.analysis import queries, wording
 from cluster.model import versions
-from cluster.model.takeover_record import Takeover, TakeoverPhase
+from cluster.model.generation import Takeover, TakeoverPhase
 from cluster.takeover import requests, rules
 from cluster.takeover.preconditions import Precondition
 from commands.backups import snapshot

@@ -20,7 +20,7 @@ from hook.standby import export
 from tls import client_archive
 from tls.issued import Access, IssuedCertificate
 from values import juju_run
-from values.action_params import format_params
+from values.juju_run import format_params
 
 if TYPE_CHECKING:
     import pathlib

@@ -9,7 +9,7 @@ from cluster.ca import rotation
 from cluster.model import rotation_record
 from commands.framework import registry
 from commands.framework.action_base import ActionError, ActionHost
-from hook.access import unrecorded
+from hook.access import record as access_record
 from hook.backups.manager import EXPORT_KEY
 from hook.certificates import operator_clients, trust_state
 from hook.context.unit import Node
@@ -31,7 +31,11 @@ def _rotate_ca(host: ActionHost, domain: str, confirm: bool) -> dict[str, Any]:
         raise ActionError(f"{problem}. Nothing was changed")
     planned = describe_rotation(node, domain)
     related = host.charm.db.related or host.charm.etcd_clients.related
-    if not (related or operator_clients.valid_certificates(node) or unrecorded.may_exist(node)):
+    if not (
+        related
+        or operator_clients.valid_certificates(node)
+        or access_record.may_have_unrecorded(node)
+    ):
         planned.pop("client-restarts", None)
     if domain == rotation_record.CLIENT and host.charm.db.related:
         planned["clients"] += "\nThe db relation gets new certificates automatically"

@@ -13,10 +13,11 @@ import msgspec
 
 import errors
 from cluster.analysis.identity import DataIds
+from cluster.maintenance.room import WAL_FILE, Room
 from cluster.model.view import DiskFacts
 from etcd.storage import bbolt, bbolt_live, wal
 from etcd.storage.bbolt import FormatError
-from machine import codec, files, state_file
+from machine import codec, files, state_file, users
 from machine.state_file import StateFile
 
 CLOSED_MARKER = StateFile(
@@ -29,6 +30,8 @@ ETCD_DIR = "etcd"
 _RAFT_SNAPSHOT = re.compile(r"[0-9a-f]{16}-[0-9a-f]{16}\.snap")  # term and index
 _TRANSIENT_ERRNOS = (errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EAGAIN, errno.EINTR)
 """Errors that come from a temporary shortage on the machine, not from damaged data."""
+_STAGING_DIR = "backup"
+"""The folder in the data root for temporary copies of the database."""
 
 
 def has_data(data_dir: pathlib.Path) -> bool:
@@ -230,3 +233,39 @@ COPIES_FILE = StateFile(
     default=CopyRecord(),
     mode=0o600,
 )
+
+
+def measure_room(data_dir: pathlib.Path, quota: int, in_use: int = 0) -> Room:
+    """Return the room of the member whose data is in `data_dir`, a `DataRoot.etcd_dir`.
+
+    Without `in_use`, the whole database file counts as in use.
+
+    Raises:
+        OSError: the directory exists, but cannot be read.
+    """
+    with users.reading_as_owner(data_dir):
+        size = database_size(data_dir)
+        log = _used_bytes(data_dir / "member" / "wal")
+        pinned = _count_pinned_files(data_dir)
+    return Room(
+        quota,
+        size,
+        in_use or size,
+        free=files.free_bytes(data_dir),
+        wal=log,
+        wal_pinned=WAL_FILE * pinned,
+        staged=_used_bytes(data_dir.parent.parent / _STAGING_DIR),
+    )
+
+
+def _count_pinned_files(data_dir: pathlib.Path) -> int:
+    """Return how many WAL files etcd has begun since its last raft snapshot."""
+    snapshot = raft_snapshot_index(data_dir)
+    names = (wal.FILE_NAME.fullmatch(path.name) for path in wal.log_files(data_dir))
+    return sum(int(name[2], 16) > snapshot for name in names if name)
+
+
+def _used_bytes(folder: pathlib.Path) -> int:
+    with contextlib.suppress(FileNotFoundError):
+        return files.used_bytes(folder)
+    return 0

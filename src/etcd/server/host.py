@@ -9,7 +9,7 @@ from msgspec import structs
 
 from cluster.analysis.memory import Memory
 from cluster.maintenance.room import Room
-from etcd.datadir import inspection, space
+from etcd.datadir import inspection
 from etcd.datadir.root import DataRoot
 from etcd.server import config, service
 from machine import disks, processes, procfs, systemd, users
@@ -36,7 +36,7 @@ def describe_low_space(unit: str) -> str:
     """Return a warning if etcd has outgrown its disk, or "". This is cheap too."""
     root = service.configured_data_root()
     with contextlib.suppress(OSError):  # Other checks report data that cannot be read.
-        if root and space.measure(DataRoot(root).etcd_dir, config.quota()).needs_warning:
+        if root and inspection.measure_room(DataRoot(root).etcd_dir, config.quota()).needs_warning:
             return (
                 f"low disk space on {procfs.describe_disk(root)}. Free up space, grow the volume, "
                 f"or see {juju_run.quoted(unit, 'usage')}"
@@ -50,8 +50,8 @@ def data_root() -> pathlib.Path:
 
 
 def measure_room(data_dir: pathlib.Path, in_use: int = 0) -> Room:
-    """Return the room of this machine's member. The arguments are those of `space.measure`."""
-    room = space.measure(data_dir, config.quota(), in_use)
+    """Return the room of this machine's member. See `inspection.measure_room`."""
+    room = inspection.measure_room(data_dir, config.quota(), in_use)
     memory = measure_memory()
     if not memory.total:
         return room

@@ -20,12 +20,12 @@ from cluster.access.accounts import AuthOperation
 from cluster.access.model import DB_USER, AccessView, AuthStore
 from cluster.model import versions
 from cluster.model.mode import RESTORES
-from cluster.model.overlap import describe_unconfirmed
 from cluster.model.repair import Repair
+from cluster.model.rotation_record import describe_unconfirmed
 from etcd.client import auth
 from etcd.offline import trust_check
 from etcd.server import service
-from hook.access import operator_users, record, requests, unrecorded
+from hook.access import operator_users, record, requests
 from hook.backups.manager import AUTH_KEY, BackupProblem
 from hook.certificates import operator_clients
 from hook.context import client_endpoints, repair_log
@@ -70,7 +70,7 @@ def reconcile(node: ObservedNode, endpoint: EtcdClients, *, db_related: bool) ->
     # If it acted, it would delete users that are still needed.
     if not node.peers.is_leader() or node.peers.dying or not node.state.me.token:
         return AccessStatus()
-    unrecorded.record_original_name(node.peers, unrecorded.original_name(node.peers))
+    record.record_original_name(node.peers, record.original_name(node.peers))
     if not node.runs("manage_users"):  # The old cluster must not get any user of ours.
         needs_user = db_related and bool(node.peers.state().get(AUTH_KEY))
         wanted = needs_user or endpoint.related or node.settings.authentication is not None
@@ -130,7 +130,7 @@ class _Reconcile:
             clients=clients,
             password_fingerprints=self._password_fingerprints(clients),
             db_related=self._db_related,
-            unrecorded_clients=unrecorded.may_exist(node),
+            unrecorded_clients=record.may_have_unrecorded(node),
             other_client_ca=bool(node.peers.old_cas()[0]),
             was_enabled=bool(node.peers.state().get(AUTH_KEY)),
             related=self._endpoint.related,

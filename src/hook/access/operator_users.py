@@ -15,7 +15,7 @@ from cluster.access import accounts
 from cluster.access.model import DB_USER, ROOT, AccessView, AuthStore, OperatorClient
 from cluster.model import versions
 from etcd.client import auth
-from hook.access import record, unrecorded
+from hook.access import record
 from hook.certificates import operator_clients
 from relations.peer.schema import PeerError
 from tls.client_archive import BundleError
@@ -114,7 +114,7 @@ def finish_enabling(node: Node, *, db_related: bool) -> None:
         time.time(),
         clients=valid_clients(node),
         db_related=db_related,
-        unrecorded_clients=unrecorded.may_exist(node),
+        unrecorded_clients=record.may_have_unrecorded(node),
     )
     wanted = accounts.wanted_accounts(view, managed)
     with node.client() as client:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import logging
 import time
@@ -17,18 +18,20 @@ from backup.catalog.owner import RetentionOptions
 from backup.catalog.repository import Catalog
 from backup.catalog.write_access import Claimant
 from backup.continuity.missing import FolderMemory
+from backup.local.catalog import LocalCatalog
 from backup.remote import encryption, rclone, selection
 from backup.remote.error_map import RemoteError
 from cluster.analysis import revision_bump
 from cluster.model.generation import RemoteBackup, Source
 from cluster.model.mode import Role
 from cluster.modes import table
-from hook.backups import related_remote, snapshot_lists
+from hook.backups import related_remote
 from hook.certificates import operator_clients
 from keeper import reporting, systemd_unit
 from machine import files, processes, state_file
 from machine.state_file import StateFile
 from relations import rclone_config
+from relations.peer.schema import PeerError
 
 if TYPE_CHECKING:
     import pathlib
@@ -40,7 +43,6 @@ if TYPE_CHECKING:
     from backup.remote.selection import Choice
     from backup.remote.settings import RemoteSettings
     from hook.context.unit import Node, ObservedNode
-
 
 log = logging.getLogger(__name__)
 
@@ -58,6 +60,7 @@ SEQUENCE_KEY = "standby-sequence"
 """Key in the application's state for `Config.export_sequence`."""
 FOLDER_KEY = "backup-folder"
 """Key in the application's state for the `FolderMemory.name` of the folder that has backups."""
+_SNAPSHOTS_KEY = "local-snapshots"  # in a unit's `extras`
 
 
 class BackupProblem(msgspec.Struct, frozen=True):
@@ -140,7 +143,7 @@ class Backups:
         the new settings are invalid or unreadable.
         """
         self.node.root.reclaim_ownership()  # See `keeper.backups.root_access`.
-        snapshot_lists.publish_snapshots(self.node)
+        publish_snapshots(self.node)
         scrapers = b"".join(operator_clients.scraper_certificates(self.node).values())
         if scrapers or keeper_files.SCRAPERS.exists():
             keeper_files.SCRAPERS.write(scrapers.decode())
@@ -294,7 +297,7 @@ class Backups:
         return operations.Operations(
             remote=None if self.refusal else self.remote(),
             unavailable_reason=self.refusal,
-            local=snapshot_lists.build_catalog(node),
+            local=build_local_catalog(node),
             folder=self.folder,
             about=create.Origin(node.unit, node.root.path, revision_bump.highest_known(committed))
             if committed
@@ -401,3 +404,18 @@ def _has_backup(remote: rclone.Remote, detail: RemoteBackup) -> bool:
         log.warning("Cannot read backup %s from %s: %s", detail.id, remote.location, error)
         return False
     return True
+
+
+def publish_snapshots(node: Node) -> None:
+    """Publish this unit's snapshots. The keeper triggers a hook when they change."""
+    node.peers.set_extra(_SNAPSHOTS_KEY, LocalCatalog(node.unit, node.root.path).to_json())
+
+
+def build_local_catalog(node: Node) -> LocalCatalog:
+    """Return the snapshots of this unit, and of the other units that are not being removed."""
+    others: dict[str, str] = {}
+    for unit in node.peers.units():
+        if unit.alive and unit.peer_url and unit.name != node.unit:
+            with contextlib.suppress(PeerError):  # That unit reports its malformed databag.
+                others[unit.name] = node.peers.extras(unit.name).get(_SNAPSHOTS_KEY, "")
+    return LocalCatalog(node.unit, node.root.path, others)

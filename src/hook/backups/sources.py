@@ -19,7 +19,7 @@ from cluster.model import versions
 from cluster.model.generation import RemoteBackup
 from etcd.release import install
 from etcd.server import service
-from hook.backups import damage_reports, snapshot_lists
+from hook.backups import damage_reports, manager
 from hook.backups.manager import AUTH_KEY, Backups
 from hook.lifecycle import installed_releases
 from values import juju_run, plurals
@@ -105,7 +105,7 @@ class RestoreSources:
 
     def highest_revision(self) -> int:
         """Return the highest revision in the local snapshots and the readable backups."""
-        local = snapshot_lists.build_catalog(self._node).read().highest_revision
+        local = manager.build_local_catalog(self._node).read().highest_revision
         try:
             return max(local, self._assess().listing.highest_revision)
         except (errors.BackupError, RemoteError) as error:

@@ -19,7 +19,7 @@ from relations.peer.schema import PeerError
 from tls import ca, certificate, deadline, inventory, renewal
 from tls.deadline import Deadline
 from values import juju_run
-from values.action_params import format_params
+from values.juju_run import format_params
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence

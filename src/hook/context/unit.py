@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     import pathlib
     from collections.abc import Generator
 
-    from cluster.model.takeover_record import Takeover
+    from cluster.model.generation import Takeover
     from cluster.model.view import Disk, Etcd, Member, Unit
     from etcd.client.api import Client
     from etcd.datadir.root import DataRoot

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 from msgspec import structs
 
 from cluster.analysis import queries
+from cluster.model.generation import TakeoverPhase
 from cluster.model.mode import Stage
-from cluster.model.takeover_record import TakeoverPhase
 from cluster.model.view import Failure
 from cluster.takeover import preconditions, rules
 from cluster.takeover.preconditions import Joiner, Precondition

@@ -21,7 +21,6 @@ from backup.standby import credentials, updates
 from backup.standby.credentials import Primary
 from backup.standby.updates import Update
 from hook.access import record as access_record
-from hook.access import unrecorded
 from hook.certificates import old_ca, operator_clients
 from relations.peer.schema import PeerError
 from tls import issued, revocation
@@ -62,7 +61,7 @@ class Export(records.Redacted, frozen=True):
         passwords: the passwords of its JSON gateway clients, by user.
         managed_since: see `AccessRecord`.
         released: see `AccessRecord`.
-        common_name: see `unrecorded.original_name`.
+        common_name: see `access_record.original_name`.
         old_ca: the CA of a cluster that it took over, while it trusts that; see `old_ca.export`.
         sequence: see `Update`. It is 0 from a charm that writes no updates.
         partial: the records of clients and the old CA did not fit, and are only in the update.
@@ -170,7 +169,7 @@ def build(model: ops.Model, node: Node, folder: str) -> Export:
         passwords=access_record.read_passwords(peers),
         managed_since=record.managed_since,
         released=dict(record.released),
-        common_name=unrecorded.original_name(peers),
+        common_name=access_record.original_name(peers),
         old_ca=old_ca.export(model, node),
     )
 
@@ -238,7 +237,7 @@ def adopt(node: Node, export: Export, users: Iterable[str]) -> None:
     operator_clients.add_revoked_serials(node, revocation.parse_revoked_serials(export.revoked))
     if export.passwords:
         access_record.write_passwords(peers, export.passwords)
-    unrecorded.record_original_name(peers, export.common_name)
+    access_record.record_original_name(peers, export.common_name)
     explained = {each.name for each in issued.unexpired([export.issued], time.time())}
     record = structs.replace(
         access_record.read_record(peers),

@@ -16,7 +16,7 @@ from backup import keeper_files
 from cluster.maintenance import policy
 from etcd.client import raft_entries
 from etcd.client.api import Client
-from etcd.datadir import space
+from etcd.datadir import inspection
 from etcd.datadir.root import DataRoot
 from keeper.maintenance import store
 from machine import disks
@@ -64,7 +64,7 @@ class DiskSpace:
 
 
 def _measure(config: keeper_files.Config) -> Room:
-    return space.measure(DataRoot(config.data_root).etcd_dir, quota=0)
+    return inspection.measure_room(DataRoot(config.data_root).etcd_dir, quota=0)
 
 
 def _release_wal(config: keeper_files.Config) -> None:

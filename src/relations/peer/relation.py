@@ -22,9 +22,8 @@ from msgspec import structs
 from backup.catalog import signing
 from backup.catalog.signing import Keys
 from cluster.model.generation import Generation, Source
-from cluster.model.overlap import Overlap
 from cluster.model.role_record import RoleRecord
-from cluster.model.rotation_record import Rotation, RotationStage
+from cluster.model.rotation_record import Overlap, Rotation, RotationStage
 from cluster.model.upgrade_record import Upgrade
 from cluster.model.view import RestartLock, Unit
 from machine.untrusted import InputError

@@ -27,7 +27,7 @@ from commands import actions
 from commands.framework import registry
 from commands.framework.action_base import ActionHost
 from etcd.storage import bbolt
-from hook.backups import snapshot_lists
+from hook.backups import manager
 from hook.backups.manager import Backups
 from hook.reconcile import fast_path
 from hook.restore import prepare, sharing, space_checks
@@ -127,7 +127,7 @@ class Leader:
     def give_to_other_unit(self, name: str):
         root, peers = self.history.folder / name, Peers("etcd/1")
         other = fake_unit.create(root, peers, root=types.SimpleNamespace(path=root))
-        snapshot_lists.publish_snapshots(other)
+        manager.publish_snapshots(other)
         self.peers.others = (Unit("etcd/1", peer_url=f"https://127.0.0.2:{closed_port()}"),)
         self.peers.unit_extras = peers.unit_extras
         return LocalStore(root).read()[0]

@@ -16,7 +16,7 @@ import pytest
 
 import errors
 from cluster.ca import rotation
-from cluster.model import generation, overlap, rotation_record, view
+from cluster.model import generation, rotation_record, view
 from cluster.model.generation import Generation
 from cluster.model.rotation_record import RotationStage
 from cluster.model.view import Disk, Etcd, Service, View
@@ -53,7 +53,7 @@ class Juju:
     def __getattr__(self, name: str) -> Any:
         """Return a method that discards writes, and reads an empty databag."""
         values: dict[str, Any] = {
-            "chains": {}, "revoked": "", "generation": RECORD, "overlap": overlap.Overlap()
+            "chains": {}, "revoked": "", "generation": RECORD, "overlap": rotation_record.Overlap()
         }  # fmt: skip
         return lambda *_: values.get(name)
 
@@ -241,7 +241,7 @@ def observe(cluster: etcd_cluster.Cluster, units: list[Unit]) -> View:
         me="etcd/0", leader=True, now=time.time(), ready=True, dying=False, planned=3,
         units=tuple(unit.report() for unit in units), generation=RECORD, proposal=None,
         disk=Disk("t"), etcd=Etcd(Service.RUNNING, members), fresh_token="t2",
-        rotations=units[0].juju.own.rotations, overlap=overlap.Overlap(0),
+        rotations=units[0].juju.own.rotations, overlap=rotation_record.Overlap(0),
     )  # fmt: skip
 
 

@@ -10,8 +10,7 @@ import etcd_cluster
 import pytest
 
 import errors
-from cluster.model.generation import Generation, Source
-from cluster.model.takeover_record import Takeover, TakeoverPhase
+from cluster.model.generation import Generation, Source, Takeover, TakeoverPhase
 from cluster.model.view import Service, Unit
 from etcd import protowire
 from etcd.admin import old_cluster

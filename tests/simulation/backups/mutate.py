@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from collections.abc import Generator, Iterator
 
 MODULES = (
-    *("backup.catalog.inheritance", "backup.catalog.write_access"),
+    *("backup.catalog.write_access", "backup.catalog.write_access"),
     *("backup.continuity.assessment", "backup.continuity.expiry"),
     *("backup.pitr.choice", "backup.pitr.pruning"),
     *("keeper.backups.policy", "keeper.backups.copy_policy", "keeper.backups.local_policy"),

@@ -30,7 +30,7 @@ from backup.pitr import lease_check
 from backup.remote import rclone
 from backup.remote.settings import RemoteSettings
 from backup.restore import client_keys
-from commands.recovery import source_checks
+from commands.recovery import restore_source
 from etcd.changelog import auth, replay, segment
 from etcd.datadir.root import DataRoot
 from etcd.offline import snapshot
@@ -168,7 +168,7 @@ def installed() -> Generator[pathlib.Path]:
         (DataRoot, "stamp", lambda _: etcd.HOST.etcd.read_stamp(CLOCK.world.machine.config)),
         (verify, "verify_snapshot", etcd.verify_snapshot),
         (snapshot, "revision", lambda path: etcd.read(path).state.revision),
-        (source_checks, "check_unit_is_up", _nothing),
+        (restore_source, "check_unit_is_up", _nothing),
         (client_keys, "in_file", lambda *_: True),
         (replay, "truncate", etcd.truncate),
         (replay, "roll_forward", etcd.roll_forward),

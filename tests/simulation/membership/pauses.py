@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from cluster.analysis import queries
 from cluster.model import steps
-from cluster.model.generation import Source
-from cluster.model.takeover_record import TakeoverPhase
+from cluster.model.generation import Source, TakeoverPhase
 from cluster.model.view import View
 from cluster.plan import Plan
 from simulation.membership import check, simulator

@@ -39,14 +39,7 @@ from cluster.analysis import (
 )
 from cluster.analysis.unit_report import LocalFacts
 from cluster.leadership import Leadership
-from cluster.model import (
-    generation,
-    overlap,
-    rotation_record,
-    steps,
-    upgrade_record,
-    versions,
-)
+from cluster.model import generation, rotation_record, steps, upgrade_record, versions
 from cluster.model.generation import Generation, InitialMember, LocalFile, SourceDetail
 from cluster.model.role_record import RoleRecord
 from cluster.model.rotation_record import Rotation, RotationStage
@@ -88,7 +81,7 @@ RUNNING, STOPPED, FAILED, ABSENT = (
 FILE = LocalFile(path="b1", revision=50)
 """A snapshot of another cluster, which the operator can restore at any time."""
 UNFENCED = Fenced()
-OVERLAP = overlap.Overlap(60.0)
+OVERLAP = rotation_record.Overlap(60.0)
 """How long clients have to start trusting a new CA."""
 WAIT = 5.0
 """Seconds between two observations of a leaving unit."""

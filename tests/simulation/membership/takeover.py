@@ -19,9 +19,8 @@ from typing import Any
 from cluster import plan as planner
 from cluster.analysis import identity, queries
 from cluster.model import mode, steps, versions
-from cluster.model.generation import Generation, Source
+from cluster.model.generation import Generation, Source, Takeover, TakeoverPhase
 from cluster.model.role_record import RoleRecord
-from cluster.model.takeover_record import Takeover, TakeoverPhase
 from cluster.model.view import Disk, Etcd, Failure, Policy, Releases, View
 from cluster.modes import table
 from cluster.plan import Plan, State

@@ -16,8 +16,9 @@ from backup import archiver_status
 from cluster.model import generation, view
 from cluster.model.generation import (
     Generation,
+    Takeover,
+    TakeoverPhase,
 )
-from cluster.model.takeover_record import Takeover, TakeoverPhase
 from cluster.model.view import Alarm, Disk, Member, Unit
 from cluster.status import messages
 from commands import etcd_admin

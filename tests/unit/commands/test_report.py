@@ -14,7 +14,7 @@ from backup.catalog.signing import Keys
 from backup.remote.settings import RemoteSettings
 from cluster.maintenance.model import Contents, MaintenanceReport, Prefix
 from cluster.model import generation, upgrade_record, view
-from commands.diagnostics import juju_sections, redaction, report, report_sections
+from commands.diagnostics import redaction, report, report_sections
 from keeper.maintenance import store
 from support import state_files
 
@@ -161,6 +161,6 @@ def test_peer_section_has_nested_records():
         restart_lock=view.RestartLock,
         units=lambda: [view.Unit("etcd/0")],
     )
-    section = json.loads(juju_sections._peers(types.SimpleNamespace(peers=peers)))
+    section = json.loads(report._peers(types.SimpleNamespace(peers=peers)))
     assert section["generation"]["detail"]["path"] == "/snapshot.db"
     assert (section["upgrade"]["to"], section["etcd/0"]["name"]) == ("3.6.16-b", "etcd/0")

@@ -55,7 +55,7 @@ def save_files(work: pathlib.Path) -> None:
 
 def save_takeovers() -> None:
     """Save a generation record for each phase of a takeover, and for a finished takeover."""
-    generation, model = load("cluster.model.generation"), load("cluster.model.takeover_record")
+    generation, model = load("cluster.model.generation"), load("cluster.model.generation")
     encode = load("relations.peer.schema").encode_generation
     finished = generation.Generation(1, "token-1", generation.Source.TAKEOVER, (), confirmed=True)
     records = {"finished": encode(finished)}

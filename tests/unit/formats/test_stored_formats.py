@@ -40,9 +40,7 @@ from etcd.datadir import retained, stamp
 from etcd.faults import fault_reports
 from etcd.usage import trend
 from hook.access import record as access_record
-from hook.access import unrecorded
 from hook.backups import manager as backups_manager
-from hook.backups import snapshot_lists
 from hook.certificates import db_clients, old_ca
 from hook.context import (
     client_endpoints,
@@ -367,14 +365,13 @@ def test_stored_generation_records_are_read_back(path):
 
 # Keys of `state` and `extras` that hold plain text, by the module that declares each key.
 PLAIN_KEYS = {
-    access_record: "client-trust",
-    backups_manager: "authentication backup-folder standby-export standby-sequence",
+    access_record: "client-trust default-common-name",
+    backups_manager: "authentication backup-folder standby-export standby-sequence"
+    " local-snapshots",
     client_endpoints: "client-urls",
     config_rollout: "options refused-options refused-options-by",
     load_balancer: "load-balancer drained covers drains client-ip",
     repair_log: "repairs",
-    snapshot_lists: "local-snapshots",
-    unrecorded: "default-common-name",
 }
 
 

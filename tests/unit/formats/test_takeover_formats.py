@@ -10,9 +10,8 @@ import types
 import pytest
 from ops import testing
 
-from cluster.model.generation import Source
+from cluster.model.generation import Source, Takeover, TakeoverPhase
 from cluster.model.mode import Stage
-from cluster.model.takeover_record import Takeover, TakeoverPhase
 from hook.certificates import old_ca
 from relations.peer import schema
 from relations.peer.relation import Peers

@@ -10,8 +10,7 @@ from typing import Any
 from ops import testing
 
 from cluster.model import mode
-from cluster.model.generation import Generation, Source
-from cluster.model.takeover_record import Takeover, TakeoverPhase
+from cluster.model.generation import Generation, Source, Takeover, TakeoverPhase
 from hook.certificates import old_ca
 from hook.certificates.manager import Keyring
 from relations import certificates

@@ -6,7 +6,7 @@ import pathlib
 
 import pytest
 
-from cluster.model.takeover_record import TakeoverPhase
+from cluster.model.generation import TakeoverPhase
 from tls import certificate
 from tls.ca import CA, Usage
 from unit.relations.sample_identity import ADDRESS, cluster_cas

@@ -8,7 +8,7 @@ import types
 import pytest
 from ops import testing
 
-from hook.access import unrecorded
+from hook.access import record
 from hook.context.settings import Settings
 from relations.peer.relation import Peers
 from relations.peer.schema import PeerError
@@ -40,9 +40,9 @@ def state(cas, recorded):
 def test_first_release_is_recognised(juju, cas, recorded, expected):
     with juju.hook(state(cas, recorded)) as charm:
         node = types.SimpleNamespace(peers=Peers(charm), settings=Settings(), external_ca=True)
-        assert unrecorded.may_exist(node) is expected
+        assert record.may_have_unrecorded(node) is expected
 
 
 def test_missing_secret_is_an_error(juju):
     with juju.hook(state(None, {})) as charm, pytest.raises(PeerError):
-        unrecorded.original_name(Peers(charm))
+        record.original_name(Peers(charm))

@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 
 import progress
-from values import sizes
 
 
 @pytest.mark.parametrize(
@@ -18,7 +17,7 @@ from values import sizes
     ],
 )
 def test_size_unit_suits_the_amount(done, total, text):
-    assert sizes.format_amounts(done, total) == text
+    assert progress.format_amounts(done, total) == text
 
 
 def test_small_progress_without_a_total_is_not_shown_as_zero():

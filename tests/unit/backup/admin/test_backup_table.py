@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from backup.admin import backup_table
 from backup.catalog.listing import Listing, Location
 from backup.catalog.pins import BackupPin
+from commands.backups import list_backups
 from etcd.admin import formatting
 from support.any_record import replace
 from support.memory_store import manifest
@@ -25,7 +25,7 @@ def disks(*found) -> Listing:
 
 
 def read_rows(*listings) -> list[dict[str, str]]:
-    lines = backup_table.format_backups(*listings).splitlines()
+    lines = list_backups.format_backups(*listings).splitlines()
     head, *rows = ([c.strip() for c in x.split("|")[1:-1]] for x in lines if x.startswith("|"))
     assert head[:4] == ["ID", "TAKEN AT", "REVISION", "DB SIZE"]
     return [dict(zip(head, row, strict=True)) for row in rows]
@@ -75,12 +75,12 @@ def test_table_fits_a_terminal():
     backup = manifest(NOW, 999_999_999, full_size=8_000_000_000)
     pins = {backup.id: BackupPin("a long reason " * 14, "etcd/0", NOW)}
     stored = Listing((backup,), pins=pins, copied=frozenset({backup.id}))
-    text = backup_table.format_backups(stored, disks(("etcd/10", backup)))
+    text = list_backups.format_backups(stored, disks(("etcd/10", backup)))
     assert max(map(len, text.splitlines())) <= formatting.WIDTH + 2
 
 
 @pytest.mark.parametrize("digits", range(9, 14))
 def test_long_revisions_keep_the_border(digits):
     backup = manifest(NOW, 10 ** (digits - 1))
-    text = backup_table.format_backups(remote(backup), disks(("etcd/10", backup)))
+    text = list_backups.format_backups(remote(backup), disks(("etcd/10", backup)))
     assert len({len(line) for line in text.splitlines() if line[0] in "+|"}) == 1

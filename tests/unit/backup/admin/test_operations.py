@@ -6,7 +6,7 @@ import pytest
 
 import errors
 from backup import verify, worker
-from backup.admin import backup_table, operations, output
+from backup.admin import operations, output
 from backup.catalog import listing as backup_listing
 from backup.catalog import owner
 from backup.catalog.listing import Listing
@@ -14,6 +14,7 @@ from backup.catalog.signing import Keys
 from backup.remote import lsjson
 from backup.restore import fetch
 from backup.verify import Verification
+from commands.backups import list_backups
 from support import memory_store
 from support.any_record import replace
 from unit.backup.fixed_catalog import CLAIMANT
@@ -46,7 +47,7 @@ def test_listing_shows_which_backups_are_authentic(ours):
     there += [lsjson.RemoteObject(f"{m.id}.json", 500, NOW) for m in (one, other)]
     found = signed_manifests(one, keys=keys) | signed_manifests(other, keys=Keys().rotated(NOW))
     listing = backup_listing.build_listing(there, found, NOW, keys)
-    shown = backup_table.format_backups(listing)
+    shown = list_backups.format_backups(listing)
     (ours,) = (line for line in shown.splitlines() if one.id in line)
     (others,) = (line for line in shown.splitlines() if other.id in line)
     assert "unsigned" not in ours and "| unsigned " in others

@@ -6,12 +6,13 @@ import pytest
 
 import errors
 from backup import schedule, worker
-from backup.admin import backup_table, operations, output
+from backup.admin import operations, output
 from backup.catalog import listing as backup_listing
 from backup.catalog import pins
 from backup.catalog.listing import Listing
 from backup.remote import error_map, lsjson
 from backup.remote.error_map import RemoteError
+from commands.backups import list_backups
 from support import memory_store
 from unit.backup.sample_manifests import NOW, entries, manifest, texts
 
@@ -56,7 +57,7 @@ def test_unreadable_pin_still_protects_its_backup(text):
         [*entries(new, old), *there], {**texts(new, old), **texts_there}, NOW
     )
     assert listing.expired_ids(schedule.Retention.parse("last=1"), NOW) == frozenset()
-    assert "its pin cannot be read" in backup_table.format_backups(listing)
+    assert "its pin cannot be read" in list_backups.format_backups(listing)
 
 
 def test_pinned_snapshot_is_never_a_leftover():
@@ -87,7 +88,7 @@ def test_delete_of_pinned_backup_suggests_unpin(ours):
 def test_listing_shows_label_and_author():
     one, other = manifest(NOW, revision=9), manifest(NOW - 60)
     listing = Listing((one, other), pins={other.id: PIN})
-    assert "pinned: before the upgrade (etcd/0)" in backup_table.format_backups(listing)
+    assert "pinned: before the upgrade (etcd/0)" in list_backups.format_backups(listing)
     told = {"label": "before the upgrade", "by": "etcd/0", "at": "2026-11-18T11:06:40Z"}
     assert [each["pinned"] for each in output.records(listing)] == [None, told]
 

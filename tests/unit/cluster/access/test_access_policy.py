@@ -18,7 +18,7 @@ from cluster.access.model import (
     Refusal,
     Rejection,
 )
-from cluster.model.overlap import Overlap
+from cluster.model.rotation_record import Overlap
 from support.any_record import replace
 
 OVERLAP = 3600.0

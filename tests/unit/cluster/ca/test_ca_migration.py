@@ -14,7 +14,7 @@ import pytest
 
 from cluster.ca import migration
 from cluster.ca.migration import Context, TrackedCA
-from cluster.model import overlap
+from cluster.model import rotation_record
 from support.any_record import replace
 from support.marks import quick_first
 
@@ -57,7 +57,7 @@ class World:
         self.leader = "etcd/0"
         self.applications = [Application() for _ in range(applications)]
         self.people: list[tuple[float, frozenset[str]]] = []
-        self.overlap = overlap.Overlap(lasts)
+        self.overlap = rotation_record.Overlap(lasts)
         self.bootstrapped = False
         for _ in range(2):
             self.run_all_hooks()
@@ -289,7 +289,7 @@ def test_finish_rotation_skips_the_overlap():
     assert "`juju run etcd/leader generate-client-certificates`" in reported
     assert "`juju run etcd/leader finish-rotation`" in reported
     world.people.clear()  # The status has warned of these clients.
-    world.overlap = overlap.Overlap(DAY, ended=world.now)
+    world.overlap = rotation_record.Overlap(DAY, ended=world.now)
     world.pass_time(random.Random(2), 40)
     assert world.presented() == {"easyrsa"}
 
@@ -300,12 +300,12 @@ def test_finish_rotation_skips_dead_unit():
     related(world, "easyrsa", 200)
     reported = migration.describe_wait("easyrsa", world.tracked, world.context(), "etcd/leader")
     assert "etcd/2" in reported and "finish-rotation" not in reported
-    world.overlap = overlap.Overlap(DAY, ended=world.now)
+    world.overlap = rotation_record.Overlap(DAY, ended=world.now)
     world.pass_time(random.Random(1), 200)
     assert world.presented() == {OURS}, "the unit may only be slow"
     reported = migration.describe_wait("easyrsa", world.tracked, world.context(), "etcd/leader")
     assert "`juju run etcd/leader finish-rotation`" in reported
-    world.overlap = overlap.Overlap(DAY, ended=world.now)
+    world.overlap = rotation_record.Overlap(DAY, ended=world.now)
     # The operator accepts that an application may still read the dead unit's databag.
     world.applications.clear()
     world.pass_time(random.Random(1), 40)
@@ -326,7 +326,7 @@ def test_switching_back_to_previous_ca_within_overlap_is_immediate():
 def test_future_timestamp_is_reset_to_current_time():
     tracked = {"vault": TrackedCA("vault", first_seen=9000, published_at=9000)}
     unit = migration.PublishingUnit("etcd/0", published=frozenset({"vault"}))
-    context = Context((unit,), True, (), overlap.Overlap(), 1000.0)
+    context = Context((unit,), True, (), rotation_record.Overlap(), 1000.0)
     tracked = migration.update_tracked(tracked, {"vault": "vault"}, context)
     assert tracked["vault"].published_at == 1000
     assert migration.next_change_in(tracked, context) == migration.RELATION_DELAY + 1
@@ -334,7 +334,7 @@ def test_future_timestamp_is_reset_to_current_time():
 
 @pytest.mark.parametrize(("ended", "trusted"), [(0.0, False), (2 * DAY, True)])
 def test_unconfirmed_client_holds_migration_until_operator_ends_it(ended, trusted):
-    state = Context((), True, (), overlap.Overlap(0.0, ended, unconfirmed=(7,)), 3 * DAY)
+    state = Context((), True, (), rotation_record.Overlap(0.0, ended, unconfirmed=(7,)), 3 * DAY)
     known = migration.update_tracked({"new": TrackedCA("PEM", 1, 2)}, {"new": "PEM"}, state)
     assert migration.may_present("new", ("old",), known, (), bootstrapped=True) is trusted
     assert migration.next_change_in(known, state) is None

@@ -8,7 +8,7 @@ import pytest
 
 from cluster import plan
 from cluster.ca import rotation
-from cluster.model import generation, overlap, rotation_record, steps
+from cluster.model import generation, rotation_record, steps
 from cluster.model.generation import Generation
 from cluster.model.rotation_record import Rotation
 from cluster.model.upgrade_record import Upgrade
@@ -93,7 +93,7 @@ def test_learn_stage_lasts_for_the_ca_overlap_period():
 
     def advances(since: float, **ended: float) -> bool:
         known = view(replace(learning, since=since), *three)
-        known = replace(known, overlap=overlap.Overlap(3600, **ended))
+        known = replace(known, overlap=rotation_record.Overlap(3600, **ended))
         return rotation.advance(known) is not None
 
     assert not advances(NOW - 3599)
@@ -145,7 +145,8 @@ def test_status_shows_stage_and_command():
 @pytest.mark.parametrize(("ended", "advances"), [(0.0, False), (NOW - 200, False), (NOW, True)])
 def test_unconfirmed_client_holds_rotation_until_operator_ends_it(ended, advances):
     held = view(
-        at(CLIENT, Stage.MIGRATE_CLIENTS), overlap=overlap.Overlap(0.0, ended, unconfirmed=(7,))
+        at(CLIENT, Stage.MIGRATE_CLIENTS),
+        overlap=rotation_record.Overlap(0.0, ended, unconfirmed=(7,)),
     )
     assert bool(rotation.advance(held)) is rotation.needs_polling(held) is advances
     assert ("etcd-client:7" in rotation.describe_progress(held)[0]) is not advances

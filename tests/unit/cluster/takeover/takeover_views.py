@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from cluster.model.generation import Source
-from cluster.model.takeover_record import Takeover, TakeoverPhase
+from cluster.model.generation import Source, Takeover, TakeoverPhase
 from cluster.model.view import Failure, Member, Policy, View
 from cluster.takeover import rules
 from support.any_record import replace

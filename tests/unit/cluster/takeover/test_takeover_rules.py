@@ -9,8 +9,8 @@ import pytest
 import status_reasons
 
 from cluster import plan as planner
+from cluster.model.generation import TakeoverPhase
 from cluster.model.steps import Commit, MoveLeader, RemoveMember, ScheduleReconcile
-from cluster.model.takeover_record import TakeoverPhase
 from cluster.model.view import Alarm, Disk, Failure, Policy, Service, View
 from cluster.modes import table
 from cluster.plan import State

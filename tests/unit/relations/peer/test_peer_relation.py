@@ -16,7 +16,7 @@ from ops import testing
 
 from backup.catalog.signing import Keys
 from cluster import leadership
-from cluster.model import generation, overlap
+from cluster.model import generation, rotation_record
 from cluster.model.generation import Generation, InitialMember
 from cluster.model.rotation_record import RotationStage
 from cluster.model.view import Ahead, DiskFacts, Failure, Fault, ReleaseOffer, RestartLock, Unit
@@ -336,9 +336,9 @@ def test_non_leader_cannot_write_records(juju):
 def test_end_of_overlap_is_recorded(juju):
     with juju.hook(state(peer(), leader=True)) as charm:
         peers = Peers(charm)
-        assert peers.overlap(3600) == overlap.Overlap(3600, 0)
+        assert peers.overlap(3600) == rotation_record.Overlap(3600, 0)
         assert peers.end_overlap(2000.4)
-        assert peers.overlap(60) == overlap.Overlap(60, 2000)
+        assert peers.overlap(60) == rotation_record.Overlap(60, 2000)
 
 
 def test_leader_creates_cas_once(juju):

@@ -12,8 +12,9 @@ from cluster.model.generation import (
     InitialMember,
     RemoteBackup,
     SourceDetail,
+    Takeover,
+    TakeoverPhase,
 )
-from cluster.model.takeover_record import Takeover, TakeoverPhase
 from cluster.model.view import RestartLock
 from machine.untrusted import InputError
 from relations.peer import schema
