@@ -70,7 +70,7 @@ class Clock(Protocol):
         """Wait."""
 
 
-class Store:
+class StoreAccess:
     """The remotes. Opening one raises `RemoteError` if its settings cannot be read."""
 
     def primary(self, config: Config) -> rclone.Remote:
@@ -86,7 +86,7 @@ class Store:
         return Uploader(folder)
 
 
-class Etcd:
+class EtcdAccess:
     """The cluster, this unit's member, and the work that needs etcd's files or programs."""
 
     def __init__(self, lock: pathlib.Path = create.LOCK) -> None:
@@ -220,15 +220,15 @@ class Etcd:
         return SegmentWriter(path, cluster_id, after)
 
 
-class Host(msgspec.Struct, frozen=True):
+class KeeperHost(msgspec.Struct, frozen=True):
     """A store, an etcd and a clock."""
 
-    store: Store = Store()
-    etcd: Etcd = Etcd()
+    store: StoreAccess = StoreAccess()
+    etcd: EtcdAccess = EtcdAccess()
     clock: Clock = time
 
 
-REAL = Host()
+REAL = KeeperHost()
 
 
 def _check_pages(path: pathlib.Path) -> None:

@@ -30,7 +30,7 @@ from etcd.client import metrics
 from etcd.client.api import Client
 from keeper.backups import changes, local_policy
 from keeper.backups.local_policy import EndPoll, LocalView, MemberReply, Polls, Step
-from keeper.host import REAL, Host
+from keeper.host import REAL, KeeperHost
 from keeper.maintenance import store as maintenance_store
 from machine import files
 
@@ -70,7 +70,7 @@ class LocalSnapshots:
         self,
         paths: SnapshotPaths,
         trigger_hook: Callable[[], object] = lambda: None,
-        host: Host = REAL,
+        host: KeeperHost = REAL,
     ) -> None:
         self._etcd = host.etcd
         self._clock = host.clock

@@ -116,7 +116,7 @@ class Unit:
         monkeypatch.setattr(time, "time", lambda: self.now)
         monkeypatch.setattr(time, "monotonic", lambda: self.now - self.jumped)
         monkeypatch.setattr(keeper_files.Config, "root", lambda _: self.store)
-        self.member = host.Etcd(folder / "lock")
+        self.member = host.EtcdAccess(folder / "lock")
         self.member.back_up = lambda *_: self.take()
         self.member.blocks_clients = lambda: self.closed
         self.member.is_down = lambda: self.down
@@ -132,7 +132,7 @@ class Unit:
         self.keeper = BackupScheduler(
             lambda: self.hooks.append(keeper_status.FILE.at(self.folder / "status").read()),
             *places,
-            host.Host(etcd=self.member),
+            host.KeeperHost(etcd=self.member),
         )
         self.keeper._election = self.etcd  # type: ignore[assignment]
 

@@ -21,7 +21,7 @@ from backup import keeper_files
 from backup.pitr import archive
 from backup.remote.error_map import RemoteError
 from keeper.archiver import spool
-from keeper.host import REAL, Host
+from keeper.host import REAL, KeeperHost
 
 if TYPE_CHECKING:
     import pathlib
@@ -36,7 +36,7 @@ _SEGMENTS = "*/*.seg"
 class Outbox:
     """A folder of finished segments, laid out like the archive."""
 
-    def __init__(self, folder: pathlib.Path, host: Host = REAL) -> None:
+    def __init__(self, folder: pathlib.Path, host: KeeperHost = REAL) -> None:
         self._host = host
         self._folder = folder
         self._task = background.Task("archive-outbox")

@@ -50,7 +50,7 @@ from keeper.archiver.recorder import RecordingUploader
 from keeper.archiver.resume import Predecessor
 from keeper.archiver.spool import Spool
 from keeper.archiver.start import ArchivePosition, Base
-from keeper.host import REAL, Host
+from keeper.host import REAL, KeeperHost
 from machine import processes, untrusted, users
 from machine.waiting import Backoff, wait_until
 
@@ -85,7 +85,7 @@ class Archiver:
         folder: pathlib.Path,
         base: Base,
         publish: Callable[[archiver_status.ArchiverStatus], object],
-        host: Host = REAL,
+        host: KeeperHost = REAL,
     ) -> None:
         """Connect to etcd and open the spool in `folder`.
 

@@ -13,7 +13,7 @@ from backup import archiver_status, keeper_files
 from backup.pitr import journal
 from keeper.archiver import outbox
 from keeper.archiver.start import Base
-from keeper.host import REAL, Host
+from keeper.host import REAL, KeeperHost
 
 if TYPE_CHECKING:
     import pathlib
@@ -30,7 +30,7 @@ class ArchiverSupervisor:
     """Runs one archiver process while this unit is elected to take backups."""
 
     def __init__(
-        self, status: pathlib.Path = archiver_status.FILE.path, host: Host = REAL
+        self, status: pathlib.Path = archiver_status.FILE.path, host: KeeperHost = REAL
     ) -> None:
         """Create the supervisor. The archiver is started by `ensure`.
 

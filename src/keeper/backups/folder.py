@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from backup.keeper_files import Config
     from backup.remote import rclone
     from etcd.client.api import Client
-    from keeper.host import Host
+    from keeper.host import KeeperHost
 
 log = logging.getLogger("etcd-keeper")
 
@@ -48,7 +48,7 @@ class BackupFolder:
         cluster_id: int,
         cache: pathlib.Path,
         memories: pathlib.Path,
-        host: Host,
+        host: KeeperHost,
     ) -> None:
         """Create the view. `cache` holds manifests, and `memories` the files of `FolderMemory`."""
         self.config = config

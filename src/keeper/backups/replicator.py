@@ -29,7 +29,7 @@ from keeper.backups import copy_policy, retention
 from keeper.backups.copy_policy import Archives, CopyJob, CopyView, EndRound, Rounds, Step
 from keeper.backups.retention import UnreadableManifests
 from keeper.backups.status import CopyStatus
-from keeper.host import REAL, Host
+from keeper.host import REAL, KeeperHost
 from machine import files
 
 if TYPE_CHECKING:
@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 
     from backup.catalog.manifest import Manifest
     from backup.catalog.repository import Catalog
-    from keeper.host import Store
+    from keeper.host import StoreAccess
 
 log = logging.getLogger("etcd-keeper")
 
@@ -48,7 +48,7 @@ _STOP_TIMEOUT = 5.0  # seconds to wait for a running round when the keeper stops
 class Replicator:
     """Starts rounds of copying, and remembers the result of the last round."""
 
-    def __init__(self, cache: pathlib.Path, host: Host = REAL) -> None:
+    def __init__(self, cache: pathlib.Path, host: KeeperHost = REAL) -> None:
         """Create the replicator, which caches the secondary remote's manifests in `cache`.
 
         The archiver's journal is next to that directory.
@@ -262,7 +262,7 @@ def _copy(job: CopyJob, primary: rclone.Remote, remote: rclone.Remote, manifest:
 class SegmentCopier:
     """Remembers both archives between rounds. Its methods raise `RemoteError` and `OSError`."""
 
-    def __init__(self, journal_file: pathlib.Path, store: Store) -> None:
+    def __init__(self, journal_file: pathlib.Path, store: StoreAccess) -> None:
         self._store = store
         self._uploads = journal.Reader(journal_file)
         self._recorded = journal.CachedListing()

@@ -16,7 +16,7 @@ from backup.pitr import archive, journal
 from backup.remote import error_map
 from backup.remote.error_map import RemoteError
 from keeper.backups.policy import ArchiveSummary
-from keeper.host import REAL, Host
+from keeper.host import REAL, KeeperHost
 
 if TYPE_CHECKING:
     import pathlib
@@ -121,7 +121,7 @@ def delete_backups(
 class ArchivePruner:
     """Remembers the archive between calls, with the help of the archiver's journal."""
 
-    def __init__(self, journal_file: pathlib.Path, host: Host = REAL) -> None:
+    def __init__(self, journal_file: pathlib.Path, host: KeeperHost = REAL) -> None:
         self._clock = host.clock
         self._uploads = journal.Reader(journal_file)
         self._archived = journal.CachedListing()

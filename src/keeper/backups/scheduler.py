@@ -36,7 +36,7 @@ from keeper.backups.policy import POLL_INTERVAL, ArchiveSummary, BackupView, Pol
 from keeper.backups.replicator import Replicator
 from keeper.backups.retention import ArchivePruner
 from keeper.backups.verifier import Verifier
-from keeper.host import REAL, Host
+from keeper.host import REAL, KeeperHost
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator
@@ -62,7 +62,7 @@ class BackupScheduler:
         config: pathlib.Path = keeper_files.CONFIG.path,
         status: pathlib.Path = keeper_status.FILE.path,
         cache: pathlib.Path = keeper_files.MANIFEST_CACHE,
-        host: Host = REAL,
+        host: KeeperHost = REAL,
         local_status: Callable[[], LocalStatus | None] = lambda: None,
     ) -> None:
         """Create the scheduler.

@@ -26,7 +26,7 @@ from backup.remote import rclone
 from backup.remote.error_map import RemoteError
 from backup.verify import InconclusiveError, VerificationError
 from keeper.backups.policy import Verifying
-from keeper.host import REAL, Host
+from keeper.host import REAL, KeeperHost
 from machine import files
 from machine.waiting import Backoff
 
@@ -59,7 +59,7 @@ class Verifier:
             until the result is taken.
     """
 
-    def __init__(self, journal_file: pathlib.Path | None = None, host: Host = REAL) -> None:
+    def __init__(self, journal_file: pathlib.Path | None = None, host: KeeperHost = REAL) -> None:
         self._host = host
         self._journal = journal_file
         self.state = Verifying()
@@ -182,7 +182,7 @@ def verify_backup(
     catalog: Catalog,
     manifest: Manifest,
     started: worker.Started | None = None,
-    host: Host = REAL,
+    host: KeeperHost = REAL,
 ) -> Manifest:
     """Restore a backup into a temporary etcd, and record the result in its manifest.
 
@@ -217,7 +217,7 @@ def verify_archive(
     manifest: Manifest,
     started: worker.Started | None = None,
     recent: tuple[archive.Segment, ...] = (),
-    host: Host = REAL,
+    host: KeeperHost = REAL,
 ) -> Manifest:
     """Roll the previous backup forward to a verified backup, and check that their data is equal.
 

@@ -32,7 +32,7 @@ class Unit:
             f"etcd/{number}", etcd.endpoint, tls=tls, folder=folder, **given
         )
         self.write(self.config)
-        member = host.Etcd(self.folder / "lock")
+        member = host.EtcdAccess(self.folder / "lock")
         member.is_down = lambda: False
         member.blocks_clients = lambda: self.closed
         self.keeper = BackupScheduler(
@@ -40,7 +40,7 @@ class Unit:
             self.folder / "keeper.json",
             self.folder / "status.json",
             self.folder / "cache",
-            host.Host(etcd=member),
+            host.KeeperHost(etcd=member),
         )
 
     def trigger_hook(self) -> None:

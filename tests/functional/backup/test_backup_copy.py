@@ -56,7 +56,7 @@ def take(unit: Unit, etcd, s3, text: str) -> str:
     """Take an unscheduled backup, as `create-backup` does."""
     write(etcd, text)
     with etcd.client() as client:
-        made = host.Etcd(unit.folder / "lock").back_up(unit.config, client, s3).id
+        made = host.EtcdAccess(unit.folder / "lock").back_up(unit.config, client, s3).id
     unit.list_again()
     return made
 

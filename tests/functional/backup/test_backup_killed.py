@@ -147,7 +147,7 @@ def test_killed_keeper_leaves_nothing_behind(request, etcd, tmp_path, monkeypatc
     with etcd.client() as client:
         client.put("/after", os.urandom(64))
     names = ("keeper.json", "status.json", "cache")
-    own = host.Host(etcd=host.Etcd(tmp_path / "lock"))
+    own = host.KeeperHost(etcd=host.EtcdAccess(tmp_path / "lock"))
     keeper = BackupScheduler(lambda: None, *(tmp_path / name for name in names), own)
     before = {manifest.id for manifest in stored(settings).read().manifests}
 

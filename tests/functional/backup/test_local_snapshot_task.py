@@ -47,7 +47,7 @@ class Unit:
         )
         self.configure(remote="", local_snapshot_interval=3600.0)
         DataRoot(folder, None).create_current(Stamp("t", 1, None))
-        self.host = host.Host(etcd=host.Etcd(folder / "lock"))
+        self.host = host.KeeperHost(etcd=host.EtcdAccess(folder / "lock"))
         self.task = LocalSnapshots(self.paths, host=self.host)
 
     def configure(self, **changes) -> None:

@@ -120,7 +120,9 @@ def test_keeper_encrypts_both_remotes_and_expires_clear_text(
         unit.until(lambda status: status.clear_text == 1)
         write(etcd, "after the passphrase was set")
         with etcd.client() as client:
-            made = host.Etcd(unit.folder / "lock").back_up(unit.config, client, remotes["remote"])
+            made = host.EtcdAccess(unit.folder / "lock").back_up(
+                unit.config, client, remotes["remote"]
+            )
         unit.change(retention="last=1", interval=1.0)
         unit.until(lambda status: status.verified_id == made.id and not status.clear_text)
         unit.until(lambda _: all(path.suffix == ".bin" for path in stored()))

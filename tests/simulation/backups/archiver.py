@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
     from backup.keeper_files import Config
     from keeper.archiver.start import Base
-    from keeper.host import Host
+    from keeper.host import KeeperHost
 
 KEY = b"k"
 """The key that every write changes."""
@@ -40,7 +40,7 @@ def key_of(state: State | None) -> KeyValue | None:
 class Process:
     """Stands in for `ArchiverProcess`. It archives only when the history calls `step`."""
 
-    def __init__(self, config: Config, base: Base, status: pathlib.Path, host: Host) -> None:
+    def __init__(self, config: Config, base: Base, status: pathlib.Path, host: KeeperHost) -> None:
         self._config, self._client = config, host.etcd.cluster(config)
         publish = archiver_status.FILE.at(status).write
         self._archiver = Archiver(config, status.with_suffix(""), base, publish, host)

@@ -144,7 +144,7 @@ class Client:
 CLIENT = Client()
 
 
-class Etcd(host.Etcd):
+class Etcd(host.EtcdAccess):
     """The keeper's access to the cluster."""
 
     def cluster(self, config: Config) -> Client:
@@ -210,7 +210,7 @@ class Etcd(host.Etcd):
         return archiver.Writer(path, after)
 
 
-HOST = host.Host(store.Store(), Etcd(), CLOCK)
+HOST = host.KeeperHost(store.Store(), Etcd(), CLOCK)
 
 
 @contextlib.contextmanager

@@ -60,7 +60,7 @@ class Bucket:
         )
 
 
-class Store(host.Store):
+class Store(host.StoreAccess):
     """The keeper's access to the buckets."""
 
     def primary(self, config: Config) -> Remote:
