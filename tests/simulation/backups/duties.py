@@ -166,7 +166,8 @@ def check_pruned(world: World) -> None:
         folder = _read(world, place)
         if world.buckets[place].locked_for or (folder.segments and max(periods) > WEEK):
             continue
-        backups = {n: b for n, b in folder.backups.items() if n not in folder.pinned}
+        ours = {n: b for n, b in folder.backups.items() if b.deployment in app.heir_of}
+        backups = {name: each for name, each in ours.items() if name not in folder.pinned}
         # Pruning comes before the verification of the backup that it follows.
         kept = set([each for each in backups if each in folder.verified][:2])
         kept.update(*(promises.select_kept(each, backups, world.now) for each in rules))
@@ -175,6 +176,7 @@ def check_pruned(world: World) -> None:
         bases = [b for b in left if folder.segments and b.cluster_id == app.cluster.id][:2]
         _require(left == bases, "an expired backup stays", left)
         old = [s for s in folder.segments.values() if s.header.cluster_id != app.cluster.id]
+        old = [each for each in old if each.deployment in app.heir_of]
         _require(not old, "an expired segment stays", old)
 
 

@@ -137,7 +137,7 @@ class Events(Runner):
         """Remove the last unit, add new ones, and restore."""
         if not self.world.app.options["remote"]:
             return
-        with self.command():
+        with self.surviving():
             juju.take_last_backup()
         chosen = juju.choose_latest()
         if data := invariants.prepare(self.world, chosen):
