@@ -35,7 +35,8 @@ def cluster(juju, etcd_charm) -> Cluster:
 def drill(cluster) -> Cluster:
     made = Cluster(cluster.juju, "drill").wait_healthy(1)
     cluster.juju.config("drill", {"cluster-name": "production"})
-    eventually(lambda: "belongs to" in str(made.run("restore", time="latest", dry_run=True)))
+    keeper = "cat /etc/etcd/keeper.json"
+    eventually(lambda: '"production"' in made.shell(made.leader(), keeper))
     return made
 
 
@@ -47,7 +48,7 @@ def delete(cluster: Cluster, path: str) -> None:
 def test_drill_cannot_take_the_folder(cluster: Cluster, drill: Cluster):
     owner = list_files(cluster, FIRST, "owner*")
     preview = drill.run("restore", time="latest", dry_run=True).results
-    assert "take-over" not in str(preview)
+    assert "only reads" in str(preview) and "take-over" not in str(preview)
     drill.run("restore", time="latest", wait=300)
     eventually(lambda: drill.get("key") == "value", 240)
     drill.wait_healthy(1)

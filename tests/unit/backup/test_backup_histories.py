@@ -31,10 +31,11 @@ def test_random_histories_keep_invariants(first):
         ("drill", "stop_production", "advice", "advice"),
         ("drill", "stop_production", "remove_other"),
         ("twin", "advice", "advice"),
+        ("back_up", "wait", "steal_key"),
     ],
     ids="-".join,
 )
-def test_second_application_leaves_the_folder_alone(script):
+def test_threats_to_the_folder_keep_invariants(script):
     with seams.installed() as root:
         found = {seed: history.play(root, seed, script) for seed in range(10)}
     assert not {seed: why for seed, why in found.items() if why}
