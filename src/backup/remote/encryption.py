@@ -72,8 +72,10 @@ class Passphrases(records.Redacted, frozen=True):
 NONE = Passphrases()
 
 
-def read_secret(fields: Mapping[str, str]) -> Passphrases:
+def read_secret(fields: Mapping[str, str], known: Passphrases = NONE) -> Passphrases:
     """Return the passphrases in the operator's secret.
+
+    The keys in `known` are reused, because deriving one takes 40 ms, and every hook needs them.
 
     Raises:
         RemoteError: of kind CONFIG. It quotes nothing from the secret.
@@ -92,7 +94,8 @@ def read_secret(fields: Mapping[str, str]) -> Passphrases:
         raise _invalid(
             f"must have passphrases of {MIN_LENGTH} to {MAX_LENGTH} printable characters"
         )
-    pairs = tuple((_derive_key(text), text) for text in texts)
+    keys = {text: key for key, text in known.texts}
+    pairs = tuple((keys.get(text) or _derive_key(text), text) for text in texts)
     return Passphrases(pairs[0][0] if current else "", pairs)
 
 

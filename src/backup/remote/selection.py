@@ -70,17 +70,22 @@ def choose(
     return structs.replace(chosen, settings=settings)
 
 
-def encrypt(choices: tuple[Choice, Choice], secret: Mapping[str, str] | None) -> list[Choice]:
+def encrypt(
+    choices: tuple[Choice, Choice],
+    secret: Mapping[str, str] | None,
+    stored: RemoteSettings | None = None,
+) -> list[Choice]:
     """Return both remotes with their passphrases. Without those, neither remote is usable.
 
     `secret` has the fields of `backup-passphrase`. It is None if the option is not set, and empty
-    if the secret cannot be read.
+    if the secret cannot be read. `stored` are any earlier settings, whose keys save time.
     """
     if secret is None or not any(each.settings for each in choices):
         return list(choices)
     if secret:
         try:
-            passphrases = encryption.read_secret(secret)
+            known = stored.passphrases if stored else encryption.NONE
+            passphrases = encryption.read_secret(secret, known)
         except RemoteError as error:
             failure = _to_invalid(error)
         else:

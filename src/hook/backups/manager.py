@@ -130,7 +130,8 @@ class Backups:
         second = selection.choose(selection.OFF, settings.backup_copy_remote, *way)
         model = charm.model
         secret = rclone_config.read_fields(model, charm.config, encryption.OPTION)
-        chosen, second = selection.encrypt((chosen, second), secret)
+        stored = keeper_files.REMOTE.read() if secret else None
+        chosen, second = selection.encrypt((chosen, second), secret, stored)
         copy = selection.choose_copy(chosen, second)
         folder = repository.folder(model.name, model.uuid, charm.app.name, settings.cluster_name)
         return cls(node, chosen, folder, copy)

@@ -84,6 +84,14 @@ def test_no_copy_in_clear_text_while_the_keeper_lacks_the_new_passphrase():
     assert selection.match_encryption(RELATED.settings, copy.settings) is None
 
 
+def test_stored_key_is_not_derived_again(monkeypatch):
+    first, _ = selection.encrypt((RELATED, selection.OFF), SECRET)
+    monkeypatch.setattr(encryption, "_derive_key", lambda _: "new-key")
+    changed = {"passphrase": f"{TEXT}!", "previous": TEXT}
+    second, _ = selection.encrypt((RELATED, selection.OFF), changed, first.settings)
+    assert second.settings.passphrases.keys == ["new-key", first.settings.key]
+
+
 def test_fingerprint_changes_with_each_passphrase():
     secrets = (SECRET, {"passphrase": "off", "previous": TEXT}, {"passphrase": f"{TEXT}!"})
     changed = (replace(RELATED.settings, passphrases=encryption.read_secret(s)) for s in secrets)
