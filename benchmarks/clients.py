@@ -36,7 +36,7 @@ _WORK: tuple[tuple[str, Callable[[SharedCluster], object], bool], ...] = (
 )
 _SMALL_ONLY = (
     ("Adding two units", member_changes.add_two_units, True),
-    ("Removing four of five units, with the raft leader", member_changes.remove_all_but_one, True),
+    ("Removing three of five units, with the raft leader", member_changes.remove_three, True),
 )
 
 

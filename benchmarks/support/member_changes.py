@@ -70,10 +70,9 @@ def add_two_units(shared: SharedCluster) -> None:
     deployment.await_healthy_status(shared.cluster, UNITS + 2)
 
 
-def remove_all_but_one(shared: SharedCluster) -> None:
-    """Remove all units at once, except the oldest raft follower, which the client knows."""
-    cluster = shared.cluster
-    followers = set(cluster.units()) - {cluster.raft_leader()}
-    stays = min(followers, key=lambda unit: int(unit.partition("/")[2]))
-    cluster.juju.remove_unit(*(unit for unit in cluster.units() if unit != stays))
-    deployment.await_healthy_status(cluster, 1)
+def remove_three(shared: SharedCluster) -> None:
+    """Remove three of five units at once. The client knows the oldest follower, which stays."""
+    cluster, leader = shared.cluster, shared.cluster.raft_leader()
+    followers = sorted(set(cluster.units()) - {leader}, key=lambda u: int(u.partition("/")[2]))
+    cluster.juju.remove_unit(leader, *followers[1:3])
+    deployment.await_healthy_status(cluster, 2)

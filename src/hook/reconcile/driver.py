@@ -37,6 +37,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
+_REMOVAL_WAIT = 15.0  # seconds that a removal waits for the stop lock; below `plan.VIEW_MAX_AGE`
 _STARTS = (steps.Bootstrap, steps.Join, steps.Start)
 # The status for each of etcd's refusals that is part of an ordinary join.
 _ORDINARY_WAITS: dict[tuple[type[steps.Step], type[Exception]], str] = {
@@ -192,10 +193,11 @@ def _load_counters(node: Node) -> None:
 def _guard_stop(node: Node, step: steps.Step, view: View) -> Generator[None]:
     """Surround the execution of a step that was planned from `view`.
 
-    The planner has decided that the cluster can spare the member. This module adds two things. It
+    The planner has decided that the cluster can spare the member. Two things remain. This
     holds the stop lock, so that no keeper stops another member for a defragmentation at the same
     time. And it stops a member before its removal: etcd lets the requests of a stopping member
-    finish, but fails those of a removed member.
+    finish, but fails those of a removed member. Units that leave together take turns through the
+    same lock.
 
     Raises:
         errors.EtcdError: another member is being stopped. The step must be planned again.
@@ -205,30 +207,36 @@ def _guard_stop(node: Node, step: steps.Step, view: View) -> Generator[None]:
         yield
         return
     removes = isinstance(step, steps.RemoveMember)
-    with node.client(others=True) as client, lease_locks.acquire(client, lease_locks.STOP) as held:
-        if not held or not absence.may_be_away(client.observe().members, own, Absence.STOP):
+    kind, wait = (Absence.REMOVAL, _REMOVAL_WAIT) if removes else (Absence.STOP, 0.0)
+    with (
+        node.client(others=True) as client,
+        lease_locks.acquire(client, lease_locks.STOP, wait) as held,
+    ):
+        if not held or not absence.may_be_away(members := client.observe().members, own, kind):
             raise errors.EtcdError("Waiting for another member, which is restarting or leaving")
+        # One of two members cannot stop first, because its removal needs its vote.
+        stops_first = removes and absence.may_be_away(members, own, Absence.STOP)
         try:
-            if removes:
+            if stops_first:
                 service.stop()
             yield
         except errors.EtcdError:
-            if removes:
+            if stops_first:
                 service.start()
             raise
 
 
 def _needs_stop_lock(step: steps.Step, view: View, own: Member) -> bool:
-    """Return whether the step takes this unit's member away while a keeper may take another."""
+    """Return whether the step takes this unit's member away while another may be stopped."""
+    members = view.etcd.members or ()
+    # A keeper stops a member only in a fully healthy cluster.
+    healthy = absence.may_be_away(members, own, Absence.DEFRAG)
     match step:
         case steps.Restart():  # A keeper never stops a member with a small database.
-            applies = not all(blocking.is_allowed(m.size) for m in view.etcd.members or ())
+            applies = healthy and not all(blocking.is_allowed(m.size) for m in members)
         case steps.RemoveMember(member_id=member_id):
-            # Units that leave together would wait for each other, and their hooks could time out.
-            alone = all(unit.alive or unit.name == view.me for unit in view.units)
-            applies = alone and own.id == member_id
+            others_leave = any(not unit.alive and unit.name != view.me for unit in view.units)
+            applies = own.id == member_id and (healthy or others_leave)
         case _:
             return False
-    # A keeper stops a member only in a fully healthy cluster.
-    healthy = absence.may_be_away(view.etcd.members or (), own, Absence.DEFRAG)
-    return applies and healthy and absence.counts_for_quorum(own) and not view.etcd.alarms
+    return applies and absence.counts_for_quorum(own) and not view.etcd.alarms

@@ -43,7 +43,7 @@ def production(juju, etcd_charm, shell) -> Cluster:
     juju.deploy(etcd_charm, "etcd")
     cluster = Cluster(juju).wait_healthy(1)
     cluster.put("/app/config", "first")
-    follow(BACKUPS, shell, cluster, "2. Set the remote and the passphrase")
+    follow(BACKUPS, shell, cluster, "2. Set the remote")
     shell.repeat(LIST, r"\| verified ")
     return cluster
 
