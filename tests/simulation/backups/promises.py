@@ -33,8 +33,9 @@ class Folder(NamedTuple):
 
 
 def read_document(bucket: Bucket, stem: str) -> bytes | None:
-    """Return what was last written as `stem.json` or as one of its editions, or None."""
+    """Return what was last written as `stem.json` or as an intact edition of it, or None."""
     names = [n for n in bucket.objects if n.startswith(f"{stem}.") and n.endswith(".json")]
+    names = [n for n in names if n == f"{stem}.json" or n not in bucket.originals]
     found = [bucket.objects[name] for name in names if ".pin." not in name]
     return max(found[::-1], key=lambda each: each[1])[0] if found else None
 
