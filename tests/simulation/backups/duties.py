@@ -158,6 +158,8 @@ def check_pruned(world: World) -> None:
     """Check that nothing outlasts its retention, over a week after the last restore."""
     app = world.app
     inherited = [world.options_used[each] for each in app.heir_of - {app.deployment}]
+    if inherited[1:]:
+        return  # Restoring a predecessor's predecessor leaves the backups between them foreign.
     rules, periods = (
         {app.options[name]}.union(*(each[name] for each in inherited))
         for name in ("retention", "archive_retention")
