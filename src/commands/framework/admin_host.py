@@ -94,7 +94,7 @@ class AdminHost(msgspec.Struct):
     def say(self, message: str) -> None:
         """See `Host`."""
         progress_bar.clear()
-        sys.stderr.write(f"{untrusted.printable(message)}\n")
+        sys.stderr.write(f"{untrusted.printable(message, lines=True)}\n")
 
 
 def keeper_config() -> keeper_files.Config:

@@ -224,6 +224,11 @@ def test_restore_reaches_the_charm_on_a_unit_without_a_keeper(monkeypatch):
     assert asked[0] == "my-staging/4" and (asked[1] / "metadata.yaml").exists()
 
 
+def test_message_keeps_its_lines_but_no_control_characters(capsys):
+    admin_host.AdminHost(AdminConfig(())).say("first\nsecond\x1b")
+    assert capsys.readouterr().err == "first\nsecond\N{REPLACEMENT CHARACTER}\n"
+
+
 def test_restore_timeout_grows_with_file_size(
     monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path
 ):
