@@ -38,7 +38,7 @@ MAX_AGE = 3600.0  # seconds between full reconciles
 
 
 class _Connection(msgspec.Struct, frozen=True):
-    """How to reach etcd without calling Juju. Implements `observe.EtcdAccess`."""
+    """How to reach etcd without calling Juju. Implements `observe.EtcdRoute`."""
 
     root: str
     local_url: str

@@ -201,7 +201,7 @@ def _old_members_still_serving(
     return fencing.old_members_still_serving(node)
 
 
-class EtcdAccess(Protocol):
+class EtcdRoute(Protocol):
     """What `observe_etcd` needs to know about a unit."""
 
     @property
@@ -218,7 +218,7 @@ class EtcdAccess(Protocol):
         ...
 
 
-def observe_etcd(node: EtcdAccess, *, ready: bool = True, moving: bool = False) -> Etcd:
+def observe_etcd(node: EtcdRoute, *, ready: bool = True, moving: bool = False) -> Etcd:
     """Return the state of the local etcd service and of the cluster.
 
     `ready` means that the packages and certificates are installed. `moving` means that the data
@@ -295,7 +295,7 @@ def _installed_version(local: responses.EndpointStatus | None, stale: bool) -> s
         return ""
 
 
-def _clock_skewed(node: EtcdAccess, error: errors.EtcdError) -> bool:
+def _clock_skewed(node: EtcdRoute, error: errors.EtcdError) -> bool:
     """Return whether the members are unreachable because this machine's clock is wrong."""
     if not isinstance(error, errors.UnreachableError):
         return False

@@ -32,7 +32,7 @@ def back_up(tmp_path, monkeypatch, cluster_ids, members=()):
     DataRoot(tmp_path, owner=None).create_current(Stamp("new", 2, None))
     (taken := tmp_path / "snapshot.db").write_bytes(b"pages")
     sha256 = hashlib.sha256(b"pages").hexdigest()
-    facts = create._Facts(5, "", "", 1, 0)
+    facts = create._Facts(5, 9, "", "", 1, 0)
     found = (responses.Download(taken, 5, sha256, 1.0), facts)
     monkeypatch.setattr(create, "_snapshot", lambda *_: found)
     statuses = (

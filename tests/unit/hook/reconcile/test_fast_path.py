@@ -60,7 +60,7 @@ class Unit:
             ),
         )
 
-    def look(self, place: observe.EtcdAccess) -> Etcd:
+    def look(self, place: observe.EtcdRoute) -> Etcd:
         assert tuple(place.endpoints()) == self.node.unit_endpoints()
         if isinstance(self.etcd, Exception):
             raise self.etcd

@@ -193,10 +193,10 @@ def test_backups_continue_when_status_disk_is_full(unit, monkeypatch, archived):
 def test_backups_start_when_cache_disk_is_full(unit, monkeypatch):
     mirror = memory_store.Store.mirror
 
-    def refuse(store: memory_store.Store, pattern: str, local: pathlib.Path, most: int) -> None:
+    def refuse(store: memory_store.Store, pattern: str, local: pathlib.Path, *rest) -> None:
         if unit.config.own_workdir not in local.parents:
             raise RemoteError(error_map.Kind.FULL, "no room on this unit")
-        mirror(store, pattern, local, most)
+        mirror(store, pattern, local, *rest)
 
     def none() -> str:
         raise FileNotFoundError(errno.ENOENT, "No usable temporary directory found")
