@@ -16,6 +16,8 @@ from hypothesis import strategies as st
 
 import errors
 from backup.pitr import rebuild
+from backup.pitr.archive import DamagedError
+from backup.pitr.recovery_points import RebuildPlan
 from etcd import proto, protowire
 from etcd.changelog import kv_hash, replay, segment
 from etcd.offline import snapshot
@@ -140,14 +142,16 @@ ALTERED = {
 def test_altered_archive_is_rejected(member, name):
     played = Played(member, [{b"a": 1}, {b"a": 2, b"b": 2}, {b"ccc": 3}])
     base: Any = types.SimpleNamespace(revision=played.first, oldest_revision=played.first - 1)
+    segment: Any = types.SimpleNamespace(name="segment", last=played.last)
+    plan = RebuildPlan(played.last, base, (segment,))
 
     def restore(events: list[list[bytes]], **told: Any) -> None:
         played.roll(played.last, events, **told)
-        rebuild._check_hash(played.path, base, played.last, [played.hashed(played.last)])
+        rebuild._check_hash(played.path, plan, [played.hashed(played.last)])
 
     restore(played.events)
     alter, told, words = ALTERED[name]
-    with pytest.raises(errors.ArchiveError, match=words):
+    with pytest.raises(DamagedError if words == HASH else errors.ArchiveError, match=words):
         restore(alter(*played.events), **told)
 
 

@@ -18,7 +18,8 @@ from commands.backups import snapshot as snapshot_command
 from commands.framework import saved_files
 from etcd.datadir.root import DataRoot
 from etcd.offline import snapshot
-from hook.restore import prepare, space_checks
+from hook.restore import space_checks
+from machine import files
 from support import fake_unit
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files away")
@@ -38,7 +39,7 @@ def home(monkeypatch):
     person = types.SimpleNamespace(pw_dir=str(made))
     ids = {"ubuntu": (other_user.UID, other_user.GID), None: (-1, -1)}
     monkeypatch.setattr(saved_files.pwd, "getpwnam", lambda _: person)
-    monkeypatch.setattr(prepare.files, "owner_ids", ids.__getitem__)
+    monkeypatch.setattr(files, "owner_ids", ids.__getitem__)
     yield made
     assert list(roots.iterdir()) == [] and roots.stat().st_uid == 0
     shutil.rmtree(at)
