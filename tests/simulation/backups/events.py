@@ -446,7 +446,9 @@ class Events(Runner):
         world = self.world
         world.log("EVENT release 1.2 wrote the folder")
         world.disturbed = self.has_old_release = True
-        if not self.faultless and self.random.random() < 0.5:
+        # That release could not take a folder over without overwriting its owner file.
+        locked = world.buckets["primary"].locked_for
+        if not self.faultless and self.random.random() < 0.5 and not locked:
             self.on_redeploy()
             check, world.on_change = world.on_change, lambda *_: None
             with contextlib.suppress(*juju.REFUSALS):
