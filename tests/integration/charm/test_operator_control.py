@@ -9,10 +9,11 @@ import subprocess
 import sys
 
 import jubilant
-import prometheus
 import pytest
 from cluster_under_test import Cluster, eventually, run_on_host
 from reader import Shell, follow
+
+from support import monitoring
 
 ROOT = pathlib.Path(__file__).parents[3]
 STARTED = "systemctl show etcd --property=InvocationID"
@@ -103,7 +104,7 @@ def test_outside_prometheus_loads_the_files(cluster: Cluster, shell: Shell):
     for section in ("Use a Prometheus outside Juju", "Check by hand"):
         follow("how-to/monitor.md", shell, cluster, section)
     folder = shell.home / "etcd-prometheus"
-    with prometheus.running(folder / "prometheus.yml") as server:
+    with monitoring.running(folder / "prometheus.yml") as server:
         serving = "etcd_charm_member_up * etcd_server_has_leader"
         wanted = dict.fromkeys(cluster.units(), 1)
         eventually(lambda: server.values(serving, "juju_unit") == wanted, every=5)
