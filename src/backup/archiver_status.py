@@ -25,6 +25,8 @@ class ArchiverStatus(msgspec.Struct, frozen=True):
         received: the newest revision that this unit has received.
         stored: the newest revision on the remote.
         waiting_since: when the oldest change that is not uploaded yet arrived, or 0.
+        backlog_end: the last revision that was written while no archiver was watching.
+        backlog_since: the earliest time at which those changes can have been written.
         pending: the number of segments waiting for upload.
         gap: a message about the most recent gap in the archive, or "".
         gap_at: when that gap occurred.
@@ -42,6 +44,8 @@ class ArchiverStatus(msgspec.Struct, frozen=True):
     received: int = 0
     stored: int = 0
     waiting_since: float = 0.0
+    backlog_end: int = 0
+    backlog_since: float = 0.0
     pending: int = 0
     gap: str = ""
     gap_at: float = 0.0
@@ -62,16 +66,15 @@ class ArchiverStatus(msgspec.Struct, frozen=True):
         return self.gap_end > revision or self.wanted > taken_at
 
     def lag(self, now: float) -> float:
-        """Return for how many seconds the oldest change that is not uploaded has waited, or 0.
-
-        The changes from that period would be lost if every unit were lost now.
-        """
+        """Return for how many seconds the oldest change that is not uploaded has waited, or 0."""
         return max(now - self.waiting_since, 0.0) if self.waiting_since else 0.0
 
     def stored_until(self, now: float) -> float:
         """Return the Unix time up to which every change is uploaded, or 0 if it is unknown."""
         if not self.is_active(now):
             return 0.0
+        if self.stored < self.backlog_end:  # These changes are older than their arrival.
+            return min(self.backlog_since, self.waiting_since or self.at)
         is_complete = self.stored >= self.head and not self.error
         return self.waiting_since or (self.at if is_complete else 0.0)
 

@@ -184,6 +184,10 @@ class Archiver:
         now = self._host.clock.time()
         chosen = start.choose_start(end, self._base, head, self._can_watch, now)
         self._advance(last=chosen.last, until=chosen.until, head=head, abandoned=False)
+        if chosen.last < head:
+            status = self.reporter.status
+            since = status.backlog_since if status.stored < status.backlog_end else chosen.until
+            self._publish_status(backlog_end=head, backlog_since=since)
         if chosen.gap_end == chosen.last:  # The next segment is the first after a gap.
             self._advance(previous="", header_due=True)
         if chosen.gap:

@@ -7,6 +7,7 @@ import time
 from typing import TYPE_CHECKING, Any
 
 import pytest
+from msgspec import structs
 
 import errors
 from backup import worker
@@ -98,6 +99,17 @@ def archiving(store: Any, tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatc
     monkeypatch.setattr(poller, "_MAX_LAG", 30.0)
     made._poller._samples.append(RevisionReading(minute, 12, minute))
     return made
+
+
+def test_backlog_is_at_risk_since_the_end_of_the_archive(archiving):
+    """The changes arrive now, but the archive ends with the backup that was taken at time 1."""
+    with pytest.raises(errors.UnreachableError):
+        archiving._watch(archiving._choose_start(), "here")
+    archiving._publish_status()
+    status, now = archiving.reporter.status, time.time()
+    assert status.stored_until(now) == 1.0 and status.lag(now) < 30
+    uploaded = structs.replace(status, stored=15, waiting_since=0.0)
+    assert uploaded.stored_until(now) == status.at
 
 
 def test_segment_takes_generation_from_the_data_on_disk(archiving, tmp_path):
