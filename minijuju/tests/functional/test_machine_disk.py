@@ -1,7 +1,9 @@
-"""Filling and slowing a machine's disk, and moving a disk between machines."""
+"""Filling and slowing a machine's disk, cutting its power, and moving it between machines."""
 
 from __future__ import annotations
 
+import errno
+import fcntl
 import os
 import pathlib
 import time
@@ -9,8 +11,9 @@ import time
 import pytest
 from machines_support import Make, Trio
 
+from minijuju.machines import system
+from minijuju.machines.container import control_group, machine
 from minijuju.machines.container import disk as disks
-from minijuju.machines.container import machine
 
 pytestmark = pytest.mark.slow
 
@@ -82,3 +85,49 @@ def test_full_disk_rejects_writes_until_freed(trio: Trio) -> None:
         subject.directory
     ).f_frsize
     assert taken < 2 * 1024**3, "filling a machine's disk must not fill the host's"
+
+
+def test_power_cut_loses_only_unflushed_data(trio: Trio, tmp_path: pathlib.Path) -> None:
+    subject, other, _ = trio
+    subject.attach_volume(tmp_path / "volume", "/srv/volume")
+    other.run(["sh", "-c", "echo kept > /root/cached"])
+    try:
+        for text in ("first", "second"):
+            files = f"/root/{text} /srv/volume/{text}"
+            write = f"for f in {files}; do echo kept > $f; sync $f; echo lost > $f.cached; done"
+            subject.run(["sh", "-c", write])
+            assert subject.cut_power() == ""
+            assert subject.state() is control_group.State.STOPPED
+            subject.start()
+            read = f"for f in {files}; do cat $f $f.cached; done"
+            assert subject.run(["sh", "-c", read], check=False).stdout == "kept\nkept\n"
+        assert other.run(["cat", "/root/cached"]).stdout == "kept\n"
+    finally:
+        subject.detach("/srv/volume")
+        disks.Volume(tmp_path / "volume").destroy()
+
+
+def test_packages_are_flushed_when_installed(trio: Trio) -> None:
+    assert trio[0].run(["grep", "-r", "unsafe-io", "/etc/dpkg"], check=False).returncode == 1
+
+
+def test_power_cut_reports_a_host_that_refuses(trio: Trio, monkeypatch) -> None:
+    def refuse(*_: object) -> None:
+        raise OSError(errno.ENOTTY, os.strerror(errno.ENOTTY))
+
+    subject = trio[0]
+    subject.run(["sh", "-c", "echo kept > /root/cached"])
+    monkeypatch.setattr(fcntl, "ioctl", refuse)
+    assert "this host cannot" in subject.cut_power()
+    assert subject.state() is control_group.State.STOPPED
+    subject.start()
+    assert subject.run(["cat", "/root/cached"]).stdout == "kept\n"
+
+
+def test_no_other_file_system_is_cut_off(trio: Trio, tmp_path: pathlib.Path, monkeypatch) -> None:
+    calls = []
+    monkeypatch.setattr(fcntl, "ioctl", lambda *given: calls.append(given))
+    for mountpoint in (tmp_path, trio[1].disk.mountpoint):
+        with pytest.raises(system.Error, match="is not mounted on"):
+            disks.Disk(trio[0].disk.file, mountpoint).cut_off()
+    assert not calls

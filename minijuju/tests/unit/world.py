@@ -42,6 +42,9 @@ class FakeHost:
     def went_down(self) -> bool:
         return not self.available
 
+    def flush(self) -> None:
+        pass
+
     def prepare_unit(self, unit: records.Unit) -> bool:
         return False
 

@@ -292,6 +292,7 @@ class Agent(threading.Thread):
             previous = relations.unit_meta(self.state, unit) if unit.state.deployed else None
             source = relations.application_meta(self.state, unit.application)
         charm.install_files(source, self.host.charm_dir(unit.name), url, previous)
+        self.host.flush()
         with self.store.transaction():
             unit = self.unit
             state = unit.state

@@ -53,7 +53,8 @@ class MachineLike(Protocol):
     def start(self) -> None: ...
     def reboot(self) -> None: ...
     def destroy(self) -> None: ...
-    def attach(self, host_dir: pathlib.Path, inside_path: str) -> None: ...
+    def flush(self) -> None: ...
+    def attach_volume(self, directory: pathlib.Path, inside_path: str) -> None: ...
     def detach(self, inside_path: str, *, force: bool = False) -> None: ...
     def popen(self, argv: list[str], **options: Any) -> subprocess.Popen[Any]: ...
     @property
@@ -181,6 +182,7 @@ class Host:
         if fresh:
             self._machine.create()
             juju_files.install(self.machine.root, self.id, self.state.behaviour.version)
+            self.flush()
         if record.wanted == "running" and self._is_stopped():
             self._machine.start()
         self._set_status("running", "Container started")
@@ -360,11 +362,10 @@ class Host:
             ]
         for instance in waiting:
             if instance.directory:
-                directory = pathlib.Path(instance.directory)
-                directory.mkdir(parents=True, exist_ok=True)
-                self.machine.attach(directory, instance.location)
+                self.machine.attach_volume(pathlib.Path(instance.directory), instance.location)
             else:
                 self.path(instance.location).mkdir(parents=True, exist_ok=True)
+                self.flush()
             with self.state.store.transaction():
                 current = self.state.storage.get(instance.id)
                 if current and current.attachment == "attaching":
@@ -402,6 +403,10 @@ class Host:
     def path(self, inside: str) -> pathlib.Path:
         """Return the host path of a file in the machine."""
         return self.machine.root / inside.lstrip("/")
+
+    def flush(self) -> None:
+        """Make the files that were written through `path` survive a power cut."""
+        self.machine.flush()
 
     def charm_dir(self, unit: str) -> pathlib.Path:
         """Return the host path of a unit's charm directory."""

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 
 from minijuju.agent import agent
 from minijuju.machines import host, image, logs
-from minijuju.machines.container import machine, network
+from minijuju.machines.container import disk, machine, network
 from minijuju.model import records
 from minijuju.model.rules import leases, lifecycle
 
@@ -114,7 +114,7 @@ class Manager:
             if instance.life == records.DEAD:
                 state.storage.remove(instance.id)
                 if instance.directory:
-                    shutil.rmtree(instance.directory, ignore_errors=True)
+                    disk.Volume(pathlib.Path(instance.directory)).destroy()
 
     def _reconcile_hosts(self, state: store.ModelState) -> None:
         with self.store.lock:
@@ -230,5 +230,8 @@ class Manager:
         if net is not None:
             with contextlib.suppress(Exception):
                 net.down()
-        for folder in (self.directory(state), self.home / "storage" / state.uuid):
+        volumes = self.home / "storage" / state.uuid
+        for directory in volumes.glob("*"):
+            disk.Volume(directory).destroy()
+        for folder in (self.directory(state), volumes):
             shutil.rmtree(folder, ignore_errors=True)

@@ -368,7 +368,8 @@ def spaces(ctx: context.Context) -> int:
 def chaos(ctx: context.Context) -> int:
     """Inject a fault into machines, or undo one: `chaos ACTION MACHINE...`.
 
-    kill, start, reboot        Cut the power, boot again, or reboot cleanly.
+    kill                       Cut the power of all at once. Data that was not flushed is lost.
+    start, reboot              Boot again, or reboot cleanly.
     pause, resume              Freeze or thaw all processes.
     cut [--from MACHINES]      Drop all traffic to and from other machines.
     mute --to MACHINES         Drop only the traffic sent to these machines.
@@ -395,8 +396,9 @@ def chaos(ctx: context.Context) -> int:
             f'unknown chaos action "{action}": use kill, start, pause, resume, cut, mute, heal, '
             "fill-disk, free-disk, slow-disk, reboot, readdress or drop-relation"
         )
-    for machine in machines:
-        ctx.call(
+
+    def inject(machine: str) -> str:
+        return ctx.call(
             "chaos",
             action=action,
             machine=machine,
@@ -404,4 +406,10 @@ def chaos(ctx: context.Context) -> int:
             leave_mib=ctx.flags.integer("leave-mib", 0),
             iops=ctx.flags.integer("iops", 0),
         )
+
+    import concurrent.futures  # Imported here to keep the other commands fast.
+
+    with concurrent.futures.ThreadPoolExecutor(len(machines)) as pool:
+        for warning in filter(None, (pool.map if action == "kill" else map)(inject, machines)):
+            context.print_stderr(f"WARNING {warning}")
     return 0

@@ -243,15 +243,19 @@ class MachineApi(ApiBase):
         others: list[str] | None = None,
         leave_mib: int = 0,
         iops: int = 0,
-    ) -> None:
+    ) -> str:
         """Inject a fault into a machine, or undo one. Juju has no such command.
 
         `machine` is an ID, a unit or a hostname. `action` is kill, start, pause, resume, cut,
         mute, heal, fill-disk, free-disk, slow-disk, reboot or readdress.
+
+        Returns:
+            A warning if this host could inject only a part of the fault, otherwise "".
         """
         state = self.state(model)
         supervisor = self._host(state, machine)
         container: Any = supervisor.machine
+        warning = ""
         if action in ("cut", "heal"):
             chosen = [self._host(state, other).machine for other in others or []] or None
             getattr(container.network, action)(container, chosen)
@@ -273,11 +277,15 @@ class MachineApi(ApiBase):
                     state.machines[supervisor.id].wanted = (
                         "stopped" if action == "kill" else "running"
                     )
-            getattr(container, action)()
+            if action != "kill":
+                getattr(container, action)()
+            elif problem := container.cut_power():
+                warning = f"machine {supervisor.id} stopped, but kept unflushed data: {problem}"
             supervisor.wake()
             self._wait_for_power_state(supervisor, action)
         else:
             raise errors.JujuError(f'unknown chaos action "{action}"', 2)
+        return warning
 
     def _readdress(self, state: store.ModelState, supervisor: host.Host) -> None:
         """Move a machine to an unused address. Its agents notice the change, as in Juju."""

@@ -1,11 +1,14 @@
-"""A machine's disk: a sparse file of limited size that tests can fill up or slow down."""
+"""A machine's disk: a sparse file of limited size that tests can fill, slow or cut off."""
 
 from __future__ import annotations
 
 import contextlib
 import errno
+import fcntl
 import os
 import pathlib
+import shutil
+import struct
 from typing import TYPE_CHECKING
 
 from minijuju.machines import system
@@ -18,6 +21,9 @@ DEFAULT_SIZE = 20 * 1024**3
 
 _BLKIO = pathlib.Path("/sys/fs/cgroup/blkio/blkio.throttle.write_iops_device")
 """The cgroup v1 file that limits writes per device, for all processes in the root group."""
+_LOOP_MAJOR = 7
+_SHUTDOWN = 0x8004587D  # EXT4_IOC_SHUTDOWN
+_NO_LOG_FLUSH = struct.pack("I", 2)  # EXT4_GOING_FLAGS_NOLOGFLUSH
 
 
 class Disk:
@@ -44,13 +50,14 @@ class Disk:
         self.file.parent.mkdir(parents=True, exist_ok=True)
         with self.file.open("wb") as handle:
             handle.truncate(self.size)
+        # Without a journal, a power cut could damage files that were flushed.
         system.run(
-            "mkfs.ext4", "-q", "-F", "-m", "0", "-E", "lazy_itable_init=1,nodiscard",
-            "-O", "^has_journal,^resize_inode", str(self.file),
+            "mkfs.ext4", "-q", "-F", "-m", "0", "-O", "has_journal,^resize_inode",
+            "-E", "lazy_itable_init=1,lazy_journal_init=1,nodiscard", str(self.file),
         )  # fmt: skip
 
     def mount(self) -> None:
-        """Mount the disk unless it is mounted. First repair any damage from a host crash."""
+        """Mount the disk unless it is mounted. First recover it from a power cut or a crash."""
         if self.mounted:
             return
         self.mountpoint.mkdir(parents=True, exist_ok=True)
@@ -79,6 +86,48 @@ class Disk:
         """Unmount the disk, which frees its loop device."""
         unmount(self.mountpoint)
 
+    def flush(self) -> None:
+        """Write everything that is cached for this file system to the disk."""
+        system.run("sync", "--file-system", self.mountpoint, timeout=300)
+
+    def cut_off(self) -> None:
+        """Stop the file system at once, so that nothing more reaches the disk, as xfstests does.
+
+        Every access then fails, until `recover` is called.
+
+        Raises:
+            system.Error: the file system still runs. The message says why.
+        """
+        try:
+            descriptor = os.open(self.mountpoint, os.O_RDONLY | os.O_DIRECTORY)
+            try:
+                # The call stops whichever file system holds the descriptor, even the host's own.
+                if not self._is_own_device(os.fstat(descriptor).st_dev):
+                    raise system.Error(f"{self.file} is not mounted on {self.mountpoint}")
+                fcntl.ioctl(descriptor, _SHUTDOWN, _NO_LOG_FLUSH)
+            finally:
+                os.close(descriptor)
+        except OSError as error:
+            raise system.Error(f"this host cannot shut a file system down: {error}") from error
+
+    def _is_own_device(self, device: int) -> bool:
+        if os.major(device) != _LOOP_MAJOR:
+            return False
+        record = pathlib.Path(f"/sys/dev/block/{_LOOP_MAJOR}:{os.minor(device)}/loop/backing_file")
+        return record.read_text().removesuffix("\n") == str(self.file.resolve())
+
+    def recover(self) -> None:
+        """Mount what had reached the disk before `cut_off`.
+
+        The disk continues in a copy of its file. Another mount namespace may still hold the
+        stopped file system, and a mount of the same file would then get that one again.
+        """
+        self.unmount()
+        copy = self.file.with_suffix(".part")
+        system.run("cp", "--sparse=always", "--reflink=auto", self.file, copy, timeout=600)
+        copy.replace(self.file)
+        self.mount()
+
     @property
     def device(self) -> str:
         """The major and minor number of the block device, such as "7:0". Valid while mounted."""
@@ -104,6 +153,7 @@ class Disk:
                 usage = os.statvfs(self.mountpoint)
                 wanted = usage.f_bavail * usage.f_frsize - leave
                 step = min(step, wanted)
+            os.fsync(handle)  # The disk stays full after a power cut.
 
     def free(self) -> None:
         """Release the space that `fill` allocated."""
@@ -138,6 +188,30 @@ class Disk:
         for way in ("read", "write"):
             file = _BLKIO.with_name(f"blkio.throttle.{way}_iops_device")
             file.write_text(f"{self.device} {iops}")
+
+
+class Volume(Disk):
+    """A disk for detachable storage, which keeps all its files in `directory` on the host."""
+
+    def __init__(self, directory: pathlib.Path):
+        super().__init__(directory / "disk.img", directory / "disk")
+        self.directory = directory
+        self.content = self.mountpoint / "content"
+        """The folder that machines see. Unlike the file system's root, it starts empty."""
+
+    def ensure(self) -> None:
+        """Mount the volume, after creating it if it is new."""
+        if not self.file.exists():
+            self.create()
+        self.mount()
+        if not self.content.exists():
+            self.content.mkdir()
+            self.flush()
+
+    def destroy(self) -> None:
+        """Remove the volume and its content, if it exists."""
+        self.unmount()
+        shutil.rmtree(self.directory, ignore_errors=True)
 
 
 def unmount(point: pathlib.Path) -> None:

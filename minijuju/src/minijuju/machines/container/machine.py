@@ -36,6 +36,7 @@ RUN_DIRECTORY = "/var/lib/minijuju"
 """The path at which `Machine.run_dir` is mounted in the machine."""
 
 _READY = "run/minijuju-ready"
+_DPKG_OPTIONS = "etc/dpkg/dpkg.cfg.d/minijuju"
 _SIGNAL_POWEROFF = signal.SIGRTMIN + 4  # systemd(1), "Signals"
 _SIGNAL_REBOOT = signal.SIGRTMIN + 5
 
@@ -117,7 +118,8 @@ class Machine(commands.Commands):
         too, use `live_root`.
         """
         if not os.path.ismount(self._root):
-            self._mount()
+            with self._locked():  # `cut_power` may be replacing the disk's file.
+                self._mount()
         return self._root
 
     @property
@@ -174,6 +176,9 @@ class Machine(commands.Commands):
             self._save(())
             self.disk.create()
             self._mount()
+            # The image is built without flushes, but a power cut must not empty a new package.
+            options = (self._root / _DPKG_OPTIONS).read_text()
+            system.write(self._root, _DPKG_OPTIONS, options.replace("force-unsafe-io\n", ""))
             self._configure()
 
     def start(self, timeout: float = 60) -> None:
@@ -189,6 +194,8 @@ class Machine(commands.Commands):
             if self.state() is control_group.State.STOPPED:
                 self._power_off()
                 self._mount()
+                for volume in self._volumes():
+                    volume.mount()
                 self._save(self.attachments())
                 self._spawn()
         if self.state() is control_group.State.PAUSED:
@@ -210,11 +217,41 @@ class Machine(commands.Commands):
     def kill(self) -> None:
         """Kill all of the machine's processes at once, whatever its state.
 
-        Unlike after a real power cut, data that they wrote but did not sync stays on the disk.
+        Unlike after `cut_power`, data that they wrote but did not flush stays on the disk.
         """
         self._group.kill()
         with self._locked():
             self._power_off()
+
+    def cut_power(self) -> str:
+        """Stop the machine at once, and lose whatever was not flushed to its disk and volumes.
+
+        Returns:
+            "", or the reason why unflushed data was kept. The machine stops in either case.
+        """
+        problem = ""
+        stopped: list[disks.Disk] = []
+        with self._locked():
+            try:
+                if self.state() is not control_group.State.STOPPED:
+                    self._group.freeze(frozen=True)  # No process may react to its failing disk.
+                    self.disk.clear_limit()
+                    for disk in (self.disk, *self._volumes()):
+                        disk.cut_off()
+                        stopped.append(disk)
+            except system.Error as error:
+                problem = str(error)
+            finally:
+                self._power_off()
+            if stopped:
+                disks.unmount(self._root)
+            for disk in stopped:
+                disk.recover()
+        return problem
+
+    def flush(self) -> None:
+        """Make the files that were written through `root` survive a power cut."""
+        self.disk.flush()
 
     def pause(self) -> None:
         """Freeze all of the machine's processes. Connections stay open, but get no response.
@@ -272,13 +309,22 @@ class Machine(commands.Commands):
             inside_path: the mount point in the machine, which is created if necessary.
             read_only: whether to mount it read-only.
         """
-        attachment = specs.Attachment(str(host_dir.resolve()), inside_path, read_only)
+        self._attach(specs.Attachment(str(host_dir.resolve()), inside_path, read_only))
+
+    def attach_volume(self, directory: pathlib.Path, inside_path: str) -> None:
+        """Like `attach`, for the `disk.Volume` in `directory`. It is created if it is new."""
+        volume = disks.Volume(directory.resolve())
+        volume.ensure()
+        source = str(volume.content)
+        self._attach(specs.Attachment(source, inside_path, volume=str(volume.directory)))
+
+    def _attach(self, attachment: specs.Attachment) -> None:
         with self._locked():
-            rest = [other for other in self.attachments() if other.target != inside_path]
+            rest = [other for other in self.attachments() if other.target != attachment.target]
             self._save([*rest, attachment])
             pid = self.init_pid()
             if pid is not None:
-                mode = "ro" if read_only else "rw"
+                mode = "ro" if attachment.read_only else "rw"
                 system.run(
                     *launcher.inside_command("attach"),
                     str(pid),
@@ -348,7 +394,7 @@ class Machine(commands.Commands):
     def slow_disk(self, iops: int) -> None:
         """Limit the disk to `iops` reads and `iops` writes per second. 0 removes the limit.
 
-        If the host uses cgroup v2 for I/O limits, killing the machine also removes the limit.
+        A power cut removes the limit. So does `kill`, if the host uses cgroup v2 for I/O limits.
 
         Raises:
             system.Error: the machine is not running, or the kernel does not support I/O limits.
@@ -399,6 +445,11 @@ class Machine(commands.Commands):
         )
         spec.write(self.directory)
 
+    def _volumes(self) -> list[disks.Volume]:
+        """Return the attached volumes, except those that were destroyed meanwhile."""
+        named = (pathlib.Path(each.volume) for each in self.attachments() if each.volume)
+        return [volume for volume in map(disks.Volume, named) if volume.file.exists()]
+
     def _mount(self) -> None:
         self.disk.mount_overlay(self.image, self._root)
 
@@ -415,6 +466,7 @@ class Machine(commands.Commands):
         }
         for name, text in files.items():
             system.write(self._root, name, text)
+        self.flush()
 
     def _spawn(self) -> None:
         process = launcher.launch(self.directory, self._group, self.console)

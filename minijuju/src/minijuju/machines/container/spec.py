@@ -22,11 +22,13 @@ class Attachment:
         source: the path on the host.
         target: the path in the machine.
         read_only: whether the mount is read-only.
+        volume: the directory of the `disk.Volume` that holds `source`, or "".
     """
 
     source: str
     target: str
     read_only: bool = False
+    volume: str = ""
 
 
 @dataclasses.dataclass(frozen=True)

@@ -1,8 +1,8 @@
 """The rules for storage: parsing directives, and creating, attaching and detaching instances.
 
 Storage in the pools `rootfs`, `tmpfs` and `loop` is on the machine's disk, and is lost with the
-machine. Storage in any other pool, such as `lxd`, is a host directory that is bind-mounted into
-the machine, so it outlives its unit.
+machine. Storage in any other pool, such as `lxd`, is a volume with a file system of its own, so it
+outlives its unit.
 """
 
 from __future__ import annotations
