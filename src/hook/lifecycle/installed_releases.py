@@ -15,6 +15,7 @@ from cluster.model import versions
 from cluster.model.view import Releases
 from etcd.datadir import inspection, root
 from etcd.release import staging, stored_members
+from etcd.server import service
 from machine import files, systemd
 from relations.peer import relation
 
@@ -79,7 +80,10 @@ def clean_up(node: Node) -> None:
 
     The previous release and the pre-upgrade snapshot are kept for a day.
     """
-    node.root.remove_leftovers()
+    # After a move to storage, the machine's own disk may still hold copies of the data.
+    roots = {node.root.path, service.DATA_ROOT}
+    for path in roots:
+        root.DataRoot(path).remove_leftovers()
     if node.state.me.release_offer is None:
         # The transfer service has exited, or the machine rebooted.
         staging.transfer_tarball().unlink(missing_ok=True)
@@ -88,9 +92,9 @@ def clean_up(node: Node) -> None:
         return
     remove_dry_run_files(node)
     old = staging.seconds_since_switch() > RETENTION
-    saved = node.root.path / SNAPSHOT_NAME
     staging.remove_unused(forget=old)
-    with contextlib.suppress(FileNotFoundError):
-        # An upgrade that never switched releases has no switch time, so use the snapshot's age.
-        if old or (not staging.previous() and time.time() - saved.stat().st_mtime > RETENTION):
-            saved.unlink()
+    for saved in (path / SNAPSHOT_NAME for path in roots):
+        with contextlib.suppress(FileNotFoundError):
+            # An upgrade that never switched releases has no switch time, so use the file's age.
+            if old or (not staging.previous() and time.time() - saved.stat().st_mtime > RETENTION):
+                saved.unlink()

@@ -30,6 +30,12 @@ from support import fake_unit, programs
 OLD, NEW = "3.5.35-a", "3.6.16-b"
 
 
+@pytest.fixture(autouse=True)
+def machine_root(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> pathlib.Path:
+    monkeypatch.setattr(service, "DATA_ROOT", tmp_path / "machine")
+    return service.DATA_ROOT
+
+
 @pytest.fixture
 def stopped(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> list[str]:
     """Set up a machine that was switched from `OLD` to `NEW`, and record the stops of etcd."""
@@ -296,6 +302,15 @@ def test_killed_restore_is_cleaned_up(
     assert not any(folder.exists() for folder in left)
     assert (node.root.current / "snapshot.db").exists()
     assert (node.root.prepared_dir / "three" / "snapshot.db").exists()
+
+
+def test_move_to_storage_leaves_no_copy_behind(tmp_path, monkeypatch, machine_root) -> None:
+    monkeypatch.setattr(service, "INSTALLED", tmp_path / "lib" / "etcd")
+    (machine_root / "current.part" / "etcd").mkdir(parents=True)
+    (machine_root / installed_releases.SNAPSHOT_NAME).touch()
+    os.utime(machine_root / installed_releases.SNAPSHOT_NAME, (0, 0))
+    installed_releases.clean_up(fake_unit.create(tmp_path))
+    assert not any(machine_root.iterdir())
 
 
 def test_snapshot_of_failed_upgrade_expires(
