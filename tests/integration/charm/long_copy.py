@@ -43,4 +43,4 @@ def running(cluster: Cluster, unit: str, start=None):
         eventually(lambda: cluster.shell(unit, _IS_COPYING), timeout=300)
         yield
     finally:
-        cluster.shell(unit, "systemctl stop hold-snapshot")
+        cluster.shell(unit, "systemctl stop hold-snapshot", ok=False)  # gone after a reboot

@@ -3,7 +3,7 @@
 `/run/etcd-boundaries` has one order per line, such as `kill before Adopt` or `hold after Commit
 confirmed`. A `kill` order kills the first process that reaches that boundary, and is then deleted.
 A `hold` order makes the process write the boundary to `/run/etcd-held`, and wait until the line is
-removed.
+removed. A boundary can also be a change to a file, as in `hold before os.rename current`.
 """
 
 import importlib.machinery
@@ -29,7 +29,15 @@ def _boundary(moment: str, step) -> None:
     """Replace `hook.reconcile.driver.boundary`, which runs before and after each step."""
     confirmed = getattr(getattr(step, "generation", None), "confirmed", False)
     kind = type(step).__name__
-    name = f"{moment} {kind} confirmed" if kind == "Commit" and confirmed else f"{moment} {kind}"
+    _obey(f"{moment} {kind} confirmed" if kind == "Commit" and confirmed else f"{moment} {kind}")
+
+
+def _audit(event: str, arguments: tuple) -> None:
+    if event in ("os.rename", "shutil.rmtree"):
+        _obey(f"before {event} {os.path.basename(arguments[0])}")
+
+
+def _obey(name: str) -> None:
     if f"kill {name}" in (left := _orders()):
         left.remove(f"kill {name}")
         ORDERS.write_text("\n".join(left))
@@ -52,6 +60,7 @@ class _Seam:
         def loaded(module) -> None:
             load(module)
             module.boundary = _boundary
+            sys.addaudithook(_audit)
 
         spec.loader.exec_module = loaded
         return spec
