@@ -13,7 +13,7 @@ import archive_site
 import pytest
 
 from backup import create
-from backup.admin.undelete import scans
+from backup.admin.undelete import grouping, scans
 from backup.admin.undelete.procedure import Site
 from backup.local.catalog import LocalCatalog
 from backup.local.store import LocalStore
@@ -307,6 +307,9 @@ def test_backup_without_an_archive_is_used_with_a_warning(cluster):
 @pytest.mark.slow
 @pytest.mark.parametrize("compacted", ["after", "during the deletion", "during the search"])
 def test_search_continues_in_the_archive(cluster, monkeypatch, compacted):
+    # The deletion waits for the archive halfway, which must not count as the end of it.
+    patient = grouping._Scale(grouping.MAX_PAUSE, grouping.MAX_PAUSE, 3)
+    monkeypatch.setattr(grouping, "_SECONDS", patient)
     cluster.use_remote()
     cluster.put("abcd", "stale")
     cluster.site.start_archiver(cluster.site.back_up())

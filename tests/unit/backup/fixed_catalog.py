@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from backup.catalog.listing import Listing
 from backup.catalog.manifest import Manifest
+from backup.catalog.owner import Deletions
 from backup.catalog.repository import Catalog
 from backup.catalog.write_access import Claimant
+from support.any_record import replace
 
 CLAIMANT = Claimant("etcd", "prod", "01234567-89ab", "t")
 
@@ -19,6 +21,9 @@ class Folder(Catalog):
 
     def read(self) -> Listing:
         return self.listing
+
+    def write_deletions(self, deletions: Deletions) -> None:
+        self.listing = replace(self.listing, deletions=deletions)
 
     def delete(self, manifest: Manifest) -> None:
         self.deleted.append(manifest.id)

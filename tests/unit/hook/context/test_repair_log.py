@@ -91,5 +91,6 @@ def test_health_lists_repairs(node):
     repair_log.update(node, REPLACED, Repair(REPLACED.at + 60, "restart", "restarted etcd"))
     found = health.health(fake_host.create(Etcd(Situation())))
     assert found.ok
-    assert len(found.results["repairs"].splitlines()) == 2
-    assert "repairs: 2023-11-14 22:13 UTC replaced the data of etcd/1: it differs" in found.text
+    repairs = found.results["repairs"].splitlines()
+    assert len(repairs) == 2
+    assert "2023-11-14 22:13 UTC replaced the data of etcd/1: it differs" in repairs
