@@ -30,6 +30,7 @@ class Store:
         objects: by their full names.
         times: modification times by name, in seconds since the epoch. The default is now.
         locked: objects whose names contain one of these strings cannot be deleted.
+        frozen: objects with these full names cannot be overwritten.
         refused: the names for which a delete was refused.
     """
 
@@ -40,6 +41,7 @@ class Store:
         self.objects: dict[str, bytes] = {}
         self.times: dict[str, float] = {}
         self.locked: list[str] = []
+        self.frozen: list[str] = []
         self.refused: list[str] = []
         self._place = ""
 
@@ -107,6 +109,8 @@ class Store:
         self.put_bytes(name, local.read_bytes())
 
     def put_bytes(self, name: str, data: bytes) -> None:
+        if self._place + name in self.frozen:
+            raise RemoteError(error_map.Kind.LOCKED, "store keeps it locked")
         self.objects[self._place + name] = data
 
     def delete(self, name: str) -> bool:

@@ -444,7 +444,7 @@ class Operations(msgspec.Struct, frozen=True):
         `wanted` is as for `select`. `label` and `by` are as in `pins.BackupPin`.
 
         Raises:
-            BackupError: there is no such backup, or the label is invalid.
+            BackupError: there is no such backup, or the label is invalid or cannot be changed.
             RemoteError: the pin could not be written.
         """
         try:
@@ -465,7 +465,18 @@ class Operations(msgspec.Struct, frozen=True):
             raise BackupError(f"{manifest.id} was not pinned: {found.primary_error}")
         _check_owner(assessed)
         catalog = self._catalog(self.remotes_for(found, manifest.id)[0])
-        catalog.pin(manifest.id, pin)
+        try:
+            catalog.pin(manifest.id, pin)
+        except RemoteError as error:
+            present = found.pins.get(manifest.id)
+            if present is None or not error.protected:
+                raise
+            if present.label == pin.label:
+                return manifest, present
+            raise BackupError(
+                f"{manifest.id} is already pinned: {present.description}. Its label is unchanged, "
+                f"because the store refuses to overwrite the pin: {error}"
+            ) from error
         if manifest.id not in {m.id for m in catalog.read().manifests}:
             catalog.unpin(manifest.id)
             raise BackupError(f"{manifest.id} was deleted before it could be pinned")
@@ -475,7 +486,7 @@ class Operations(msgspec.Struct, frozen=True):
         """Unpin a backup, and return its ID.
 
         Raises:
-            BackupError: there is no such backup, or it is not pinned.
+            BackupError: there is no such backup, it is not pinned, or the store protects the pin.
             RemoteError: the pin could not be deleted.
         """
         assessed = self.find(wanted)[0] if self._is_local(wanted) else self.assess()
@@ -484,7 +495,14 @@ class Operations(msgspec.Struct, frozen=True):
         if name not in found.pins:
             raise BackupError(f"{name} is not pinned. Nothing was changed")
         _check_owner(assessed)
-        self._catalog(self.remotes_for(found, name)[0]).unpin(name)
+        try:
+            self._catalog(self.remotes_for(found, name)[0]).unpin(name)
+        except RemoteError as error:
+            if not error.protected:
+                raise
+            raise BackupError(
+                f"{name} stays pinned, because the store refuses to delete the pin: {error}"
+            ) from error
         if self.copy:  # if this fails, the keeper removes the copy's pin later
             with contextlib.suppress(RemoteError):
                 self._catalog(self.copy).unpin(name)

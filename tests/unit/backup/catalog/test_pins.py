@@ -127,3 +127,21 @@ def test_pin_is_rejected_while_primary_is_down(
     with pytest.raises(errors.BackupError, match=r"was not pinned: no route to the store"):
         commands.pin(old.id, "before the upgrade", "etcd/0")
     assert memory_store.folder(copy).read().pins == {}
+
+
+def test_locked_pin_is_kept_and_explained(tmp_path):
+    store = memory_store.Store()
+    old = memory_store.add(store, 1, 10)
+    nowhere = worker.Cluster((), "", None)  # type: ignore[arg-type]
+    commands = operations.Operations(store, "here", None, tmp_path, nowhere)  # type: ignore[arg-type]
+    commands.pin(old.id, "a first label", "etcd/0")
+    _, pin = commands.pin(old.id, "for the audit", "etcd/0")
+    name = f"here/snapshots/{old.id}{pins.SUFFIX}"
+    store.frozen.append(name)
+    store.locked.append(name)
+    assert commands.pin(old.id, "for the audit", "etcd/1") == (old, pin)
+    with pytest.raises(errors.BackupError, match="already pinned: for the audit"):
+        commands.pin(old.id, "another label", "etcd/0")
+    with pytest.raises(errors.BackupError, match="stays pinned"):
+        commands.unpin(old.id)
+    assert memory_store.folder(store).read().pins == {old.id: pin}
