@@ -252,12 +252,16 @@ def _finish(
     view: CopyView, copies: Assessment, lacking: list[Manifest], *, more: bool = False
 ) -> EndRound:
     listing = copies.listing
+    copied_at = listing.time_of(listing.newest) if listing.newest else 0.0
+    # The operator cannot replace a damaged copy that is locked, perhaps for years. Its error would
+    # hide later ones, so it ends when a newer backup has a copy.
+    reported = (m for m in lacking if m.id not in listing.stored_ids or m.taken_at >= copied_at)
     status = CopyStatus(
         copies=len(listing.manifests),
-        copied_at=listing.time_of(listing.newest) if listing.newest else 0.0,
+        copied_at=copied_at,
         uncopied=len(lacking),
         changes_copied_at=view.reached,
-        copy_error=next(filter(None, (_find_damage(view, each) for each in lacking)), ""),
+        copy_error=next(filter(None, (_find_damage(view, each) for each in reported)), ""),
     )
     return EndRound(status, more)
 

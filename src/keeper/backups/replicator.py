@@ -149,7 +149,7 @@ class Replicator:
             case copy_policy.SetPins():
                 listing = _set_pins(catalog, listing, step)
             case copy_policy.CopyBackup():
-                self._copy_backup(job, remote, step.backup)
+                self._copy_backup(job, remote, step.backup, listing)
                 return structs.replace(view, copies=None)  # Retention needs them in order.
             case copy_policy.CopySegments():
                 assert view.archives  # noqa: S101
@@ -190,12 +190,19 @@ class Replicator:
         known = primary.own_clusters & primary.listing.cluster_ids
         return assess(stored, config.claimant, primary.cluster_id, known)
 
-    def _copy_backup(self, job: CopyJob, remote: rclone.Remote, manifest: Manifest) -> None:
-        """Copy one backup with `_copy`, and remember it if it turns out to be damaged or gone."""
+    def _copy_backup(
+        self, job: CopyJob, remote: rclone.Remote, manifest: Manifest, copies: Listing
+    ) -> None:
+        """Copy one backup with `_copy`, and remember it if it must not hold up the others."""
         primary = self._host.store.primary(job.config)
         try:
             _copy(job, primary, remote, manifest)
         except RemoteError as error:
+            if error.protected and manifest.id in copies.stored_ids:
+                message = f"the damaged copy of backup {manifest.id} cannot be replaced: {error}"
+                log.warning("On the secondary remote, %s", message)
+                self._damaged[manifest.id] = self._clock.time(), message
+                return
             if error.kind is error_map.Kind.CORRUPT:
                 self._damaged[manifest.id] = self._clock.time(), str(error)
             elif error.kind is error_map.Kind.NOT_FOUND:
@@ -296,14 +303,19 @@ class SegmentCopier:
         config: keeper_files.Config,
         cluster_id: int,
         batches: Iterable[Sequence[Segment]],
-        have: Iterable[Segment],
+        have: Sequence[Segment],
     ) -> int:
         """Copy segments, and return how many were intact. `have` are the copies so far."""
         remote = self._store.secondary(config)
         assert remote  # noqa: S101
         copied: list[Segment] = []
+        stored = set(have)
         for batch in batches:
-            copied += self._copy_batch(config, remote, batch)
+            if new := [each for each in batch if each not in stored]:
+                copied += self._copy_batch(config, remote, new)
+            if incomplete := [each for each in batch if each in stored]:
+                with error_map.ignore_protected():  # A locked copy must not fail every round.
+                    copied += self._copy_batch(config, remote, incomplete)
         self._copied.add(copied)
         self._cluster = cluster_id
         self._record_newest(config, remote, (*copied, *have))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import time
 from typing import TYPE_CHECKING
 
@@ -84,3 +85,47 @@ def test_locked_secondary_segments_cause_no_error(store, second, config, tmp_pat
     second.times[f"here/{broken}"] = time.time() - 2 * DAY
     assert copied(store, config, tmp_path)["copy_error"] == ""
     assert broken in second.refused
+
+
+def archive_change(store: memory_store.Store, revision: int) -> str:
+    """Archive an intact change, and return the full name of its object."""
+    at, digest = time.time(), hashlib.sha256(b"changes").hexdigest()[:32]
+    name = f"here/archive/{archive.Segment(7, revision, revision, at, at + 1, digest).name}"
+    store.objects[name] = b"changes"
+    return name
+
+
+def test_locked_damaged_copy_is_reported_until_a_newer_one_exists(store, second, config, tmp_path):
+    config = structs.replace(config, retention="last=5")
+    old = memory_store.add(store, 1, 10)
+    second.objects.update(store.objects)
+    name = f"here/snapshots/{old.file}"
+    second.objects[name] = b"snap"
+    second.frozen.append(name)
+    second.locked.append(name)
+    change = archive_change(store, 11)
+    assert old.id in copied(store, config, tmp_path)["copy_error"]
+    assert change in second.objects
+
+    new = memory_store.add(store, 0, 100)
+    copied(store, config, tmp_path)
+    status = copied(store, config, tmp_path)
+    assert (status["copy_error"], status["uncopied"]) == ("", 1)
+    assert memory_store.ids(second) == [new.id]
+
+    second.frozen.clear()
+    assert copied(store, config, tmp_path)["uncopied"] == 0
+
+
+def test_locked_incomplete_segment_blocks_no_copy(store, second, config, tmp_path):
+    memory_store.add(store, 1, 10)
+    second.objects.update(store.objects)
+    cut, later = archive_change(store, 11), archive_change(store, 12)
+    second.objects[cut] = b"chan"
+    second.frozen.append(cut)
+    assert copied(store, config, tmp_path)["copy_error"] == ""
+    assert later in second.objects
+
+    second.frozen.clear()
+    copied(store, config, tmp_path)
+    assert second.objects[cut] == b"changes"
