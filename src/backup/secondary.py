@@ -76,6 +76,6 @@ def merge_listings(primary: Listing, copy: Listing) -> Listing:
         copied=frozenset(manifest.id for manifest in copy.manifests),
         secondary_only=frozenset(manifest.id for manifest in alone),
         encryption={**copy.encryption, **primary.encryption},
-        unreadable=primary.unreadable | copy.unreadable,
+        unreadable=(primary.unreadable | copy.unreadable) - {manifest.id for manifest in both},
         move=primary.move if primary.manifests else primary.move or copy.move,
     )

@@ -51,3 +51,14 @@ def test_round_of_copies_that_outlasts_a_restore_prunes_nothing():
     with seams.installed() as root:
         script = ("toggle_remote", "wait_hours", "inherit", "wait_hours", "restore_by_id")
         assert history.play(root, 1569, script) == ""
+
+
+def test_damaged_copy_on_a_locked_store_stops_no_copying():
+    with seams.installed() as root:
+        script = ("wait_hours", "inherit", "wait_days", "remove_other", "corrupt", "remove_other")
+        assert history.play(root, 17082, (*script, "set_retention", "remove_other")) == ""
+
+
+def test_damaged_manifest_with_an_intact_twin_stops_no_recovery():
+    with seams.installed() as root:
+        assert history.play(root, 20869, ("wait_hours", "corrupt", "revert")) == ""
