@@ -450,6 +450,9 @@ class Events(Runner):
         locked = world.buckets["primary"].locked_for
         if not self.faultless and self.random.random() < 0.5 and not locked:
             self.on_redeploy()
+            # Only their times order two applications' backups, and no deployment is instant.
+            if any(each.taken_at == world.now for each in world.snapshots.values()):
+                world.now += 1
             check, world.on_change = world.on_change, lambda *_: None
             with contextlib.suppress(*juju.REFUSALS):
                 juju.build_operations().create(lambda _: None, take_over=True)

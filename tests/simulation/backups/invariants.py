@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from simulation.backups.store import Bucket
-    from simulation.backups.world import Snapshot, World
+    from simulation.backups.world import Application, Snapshot, World
 
 _ORDINARY_WARNINGS = ("before the last restore",)
 
@@ -159,6 +159,8 @@ def check_damage_is_contained(world: World) -> None:
     intact = max((each.revision for each in states), default=0)
     # It waits for the operator without a verified backup, or if a manifest is unreadable.
     may_wait = folder.verified.isdisjoint(backups) or any(".json" in n for n in bucket.originals)
+    # It also waits for a secondary remote that may have a damaged object's intact copy.
+    may_wait = may_wait or (damaged and app.options["copy"] and world.buckets["copy"].down)
     if intact and (recovered := juju.recover()):
         if recovered[1].state.revision < intact:
             raise Violation(f"damage costs intact data: {recovered[1].state} for {intact}")
@@ -213,6 +215,14 @@ def _check_new_owner(world: World, bucket: Bucket, folder: str) -> None:
         who = "an advised command" if world.commanding else "a keeper"
         if bucket is world.buckets["primary"] and not world.tampered_at:
             raise Violation(f"{who} stops a living owner: {folder}")
+    if world.commanding and bucket is world.buckets["primary"]:
+        _note_take_over(world, owner)
+
+
+def _note_take_over(world: World, owner: Application) -> None:
+    """Start the week of a removed owner's cluster. Restoring its data later starts no other."""
+    if owner not in (world.app, world.other):
+        world.replaced_at.setdefault(owner.cluster.id, world.now)
 
 
 def _stored(world: World, bucket: Bucket, folder: str) -> Iterator[tuple[str, Snapshot]]:

@@ -193,7 +193,7 @@ class World:
         known_damaged: the backups whose comparison showed that they are damaged.
         tied: the backups for which no majority could vouch.
         unwanted: the backups that the operator asked to delete.
-        replaced_at: when a restore replaced each cluster.
+        replaced_at: when a restore or a takeover replaced each cluster.
         promised: the retention options under which each deployment's backups are kept.
         options_used: the values of each deployment's options that an heir may still apply.
         reverted: an application has gone back in time.
