@@ -127,6 +127,10 @@ class ArchivePruner:
         self._archived = journal.CachedListing()
         self._unread = UnreadableManifests()
 
+    def forget_listing(self) -> None:
+        """Make the next call of `prune` list the archive."""
+        self._archived.forget()
+
     def prune(self, config: Config, folder: Assessment, remote: rclone.Remote) -> ArchiveSummary:
         """Delete the segments that are older than `archive-retention`, and describe the rest.
 

@@ -351,7 +351,12 @@ class BackupScheduler:
         before = folder.assessment if self._timers.elected_at else None
         folder.read(client)
         assert folder.assessment  # noqa: S101
+        noticed_at = self.status.vanished_at
         self.status = vanished.update(self.status, before, folder.assessment, folder.config)
+        if self.status.vanished_at != noticed_at:  # Segments may have gone with the backups.
+            self._pruner.forget_listing()
+            self._archive = structs.replace(self._archive, restorable_since=0.0)
+            self._set_timers(pruned_at=0.0)
         self._set_timers(listed_at=began)
 
     def _supervise(self, step: policy.Supervise, view: BackupView, client: Client) -> None:

@@ -68,7 +68,7 @@ def test_file_as_people_save_it_equals_the_clean_one(right: str, typed: str):
     [
         *(
             ("endpoint", name, "line 5 of rclone-config gives an address")
-            for name in ("endpoint_url", "AWS_ENDPOINT_URL", "Endpoint", "endpiont", "host_base")
+            for name in ("endpoint_url", "AWS_ENDPOINT_URL", "Endpoint", "endpoitn", "host_base")
         ),
         ("region = eu", "endpoint_url = https://other.example", "line 6"),
         (ENDPOINT, "provider = Minio", "has no endpoint"),

@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import pytest
 
+from backup.archiver_status import ArchiverStatus
 from backup.catalog.owner import Deletions
 from backup.catalog.signing import Keys
 from backup.continuity import vanished
+from backup.pitr.archive import Archive
 from backup.remote.settings import RemoteSettings
+from keeper.backups.archiver_supervisor import ArchiverSupervisor
 from support import memory_store
 from support.memory_store import DAY
 from support.scheduled_unit import KEYS, Owner
@@ -54,6 +57,21 @@ def test_overwritten_folder_is_reported(site):
     site.store.objects.update(dict.fromkeys(site.store.objects, b"ransom"))
     status = site.advance(180)
     assert list(status.vanished) == site.ids and not status.newest and not status.count
+
+
+def test_archive_is_listed_again_after_a_loss(site, monkeypatch):
+    monkeypatch.setattr(ArchiverSupervisor, "ensure", lambda *_: False)
+    monkeypatch.setattr(ArchiverSupervisor, "status", ArchiverStatus(at=site.now))
+    site.configure(retention="last=20", interval=DAY, archive_interval=10.0)
+    site.advance(180)
+    listings, list_segments = [], Archive.list_segments
+    monkeypatch.setattr(
+        Archive, "list_segments", lambda *args: listings.append(1) or list_segments(*args)
+    )
+    site.advance(180)
+    assert not listings
+    assert site.remove(site.ids[0])
+    assert listings
 
 
 def test_backup_that_returns_ends_the_report(site):
