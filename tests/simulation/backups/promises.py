@@ -114,6 +114,9 @@ def find_promise(world: World, folder: Folder, backup_id: str) -> str:
 
 def check_deletion(world: World, name: str, bucket: Bucket) -> None:
     """Check that the deletion of a manifest or a segment breaks no promise."""
+    content, _ = bucket.objects[name]
+    if name.endswith(".seg") and content != bucket.originals.get(name, content):
+        return  # Nothing can be restored from it. A new archiver archives its changes again.
     place, _, file = name.partition("/archive/" if name.endswith(".seg") else "/snapshots/")
     folder = read_folder(world, bucket, place)
     backup_id = file.removesuffix(".json")

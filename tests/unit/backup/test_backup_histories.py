@@ -62,3 +62,8 @@ def test_damaged_copy_on_a_locked_store_stops_no_copying():
 def test_damaged_manifest_with_an_intact_twin_stops_no_recovery():
     with seams.installed() as root:
         assert history.play(root, 20869, ("wait_hours", "corrupt", "revert")) == ""
+
+
+def test_new_archiver_may_delete_a_damaged_last_segment():
+    with seams.installed() as root:
+        assert history.play(root, 24406, ("corrupt", "restart", "store_down", "store_down")) == ""
