@@ -108,6 +108,10 @@ class History(Events):
         self.on_heal()
         self.on_repair()
         self.configure(remote=True)
+        # `verify_every=2` stands in for slow verification, and no hook sets it. It counts stored
+        # backups, so it may never come due if retention keeps no two in a row.
+        if world.app.options["retention"] in ("last=1", "hourly=2 weekly=2"):
+            self.configure(verify_every=1)
         for machine in world.app.machines:
             machine.skew = 0.0
         if world.app.options["archive_interval"] and not (world.skewed or world.tampered_at):
