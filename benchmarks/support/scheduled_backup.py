@@ -23,7 +23,7 @@ while True:
     config = keeper_files.CONFIG.load()
     config = structs.replace(config, workdir="/var/lib/etcd/due", interval=interval)
     with worker.cluster_from_config(config).client() as client:
-        manifest = host.Etcd().back_up(config, client, config.root())
+        manifest = host.EtcdAccess().back_up(config, client, config.root())
     pathlib.Path("/tmp/done").write_text(manifest.id)
 """
 KEEPER_PRIORITY = (
