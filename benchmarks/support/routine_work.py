@@ -29,7 +29,7 @@ from keeper import host
 from keeper.backups import verifier
 config = structs.replace(config, workdir="/var/lib/etcd/due", folder="due", interval=600)
 with worker.cluster_from_config(config).client() as client:
-    manifest = host.Etcd().back_up(config, client, config.root())
+    manifest = host.EtcdAccess().back_up(config, client, config.root())
 verifier.verify_backup(config, config.catalog(config.root()), manifest)
 """
 _LOCAL_SNAPSHOT = """\

@@ -38,7 +38,7 @@ election.TTL = 2
 folder = pathlib.Path(sys.argv[1])
 from keeper import host
 names = ("keeper.json", "status.json", "cache")
-own = host.Host(etcd=host.Etcd(folder / "lock"))
+own = host.KeeperHost(etcd=host.EtcdAccess(folder / "lock"))
 made = scheduler.BackupScheduler(lambda: None, *(folder / name for name in names), own)
 while True:
     time.sleep(min(made.step(), 0.2))
