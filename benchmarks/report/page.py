@@ -146,12 +146,11 @@ is promoted only after it has loaded the database, so expect more than the extra
 miss objects that share a revision. Other keys are written in batches.
 
 **A revert** also reads the current values, but has no deletion to search for, and no pause before
-the namespace appears. Its goal is the time of `undelete` for as many keys, which
-`make bench BENCH=usage-undelete` checks. On a busy host with two cores, it took 0.9 times as long
-with 50,000 keys on three units (medians of three alternating runs). With 500,000 keys on one
-member without Juju, it took 0.5 to 0.9 times as long in five pairs, and about as much CPU time. A
-single pair of that size on three units gave 1.5, and `usage since=` took 0.7 times as long as
-`etcdctl get` of all keys (2.0 with 50,000 keys).
+the namespace appears. Its goal is the time of `undelete` for as many keys.
+
+**Encryption** may add a fifth to a backup or a restore. With 64 MiB on two cores, `make bench
+BENCH=encryption` measured 1.19 times the clear-text time for `create-backup`, and 0.95 times for a
+restore from S3. These are medians of three alternating runs.
 """
 
 
