@@ -23,7 +23,7 @@ from etcd.server import hiding, service
 from hook.lifecycle import admin_command
 from keeper import mode_file
 from keeper.maintenance import store as maintenance_store
-from machine import files, processes, procfs, systemd, untrusted
+from machine import apt, files, processes, procfs, systemd, untrusted
 from tls import csr
 
 if TYPE_CHECKING:
@@ -106,7 +106,8 @@ def remove_hiding_units() -> None:
     processes.run_tool(["systemctl", "disable", "--now", "--no-reload", _HIDING_UNITS[0]])
     successor = _HIDING_LINK.with_suffix(".next")
     if os.path.lexists(successor):
-        with contextlib.suppress(errors.ToolError):
+        with contextlib.suppress(errors.ToolError, errors.InstallError):
+            apt.install(hiding.PACKAGE)  # The refresh installs it only after this step.
             hiding.refuse_connections()
         with contextlib.suppress(FileNotFoundError):  # The helper was quicker.
             successor.replace(_HIDING_LINK)

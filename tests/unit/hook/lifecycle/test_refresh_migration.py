@@ -8,7 +8,7 @@ import errors
 from etcd.server import config as etcd_config
 from etcd.server import hiding, service
 from hook.lifecycle import migration
-from machine import files, processes, procfs, systemd
+from machine import apt, files, processes, procfs, systemd
 
 
 @pytest.fixture
@@ -19,6 +19,7 @@ def link(tmp_path, monkeypatch):
     monkeypatch.setattr(migration, "_HIDING_LINK", tmp_path / "presented")
     monkeypatch.setattr(processes, "run_tool", lambda _: None)
     monkeypatch.setattr(systemd, "systemctl", lambda *_: None)
+    monkeypatch.setattr(apt, "install", lambda *_: True)
     for name in ("etcd-defrag.path", "etcd-defrag.service", "hide", "defrag-running"):
         (tmp_path / name).touch()
     (tmp_path / "presented").symlink_to("peer")
@@ -33,6 +34,14 @@ def test_member_gets_its_certificate_back_even_without_a_firewall(link, monkeypa
     monkeypatch.setattr(hiding, "refuse_connections", fail)
     migration.remove_hiding_units()
     assert list(link.parent.iterdir()) == [link] and link.readlink().name == "server"
+
+
+def test_firewall_is_installed_before_it_takes_over(link, monkeypatch):
+    steps = []
+    monkeypatch.setattr(apt, "install", steps.append)
+    monkeypatch.setattr(hiding, "refuse_connections", lambda: steps.append("refuse"))
+    migration.remove_hiding_units()
+    assert steps == ["nftables", "refuse"]
 
 
 @pytest.mark.parametrize("is_hidden", [False, True])
