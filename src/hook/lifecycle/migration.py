@@ -21,7 +21,7 @@ from cluster.model.role_record import RoleRecord
 from etcd.server import config as etcd_config
 from etcd.server import hiding, service
 from hook.lifecycle import admin_command
-from keeper import mode_file
+from keeper import mode_file, systemd_unit
 from keeper.maintenance import store as maintenance_store
 from machine import apt, files, processes, procfs, systemd, untrusted
 from tls import csr
@@ -111,6 +111,8 @@ def remove_hiding_units() -> None:
             hiding.refuse_connections()
         with contextlib.suppress(FileNotFoundError):  # The helper was quicker.
             successor.replace(_HIDING_LINK)
+        # The previous keeper would write its flag again for as long as it runs.
+        processes.run_tool(["systemctl", "try-restart", systemd_unit.UNIT])
     for path in (*(files.MEMORY / name for name in _HIDING_FLAGS), *units):
         path.unlink(missing_ok=True)
     systemd.systemctl("daemon-reload")
