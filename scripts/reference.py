@@ -27,8 +27,6 @@ RUNBOOKS = ROOT / "src" / "cos" / "runbooks.json"
 MARKER = "<!-- scripts/reference.py generates the rest of this page. -->"
 sys.path.insert(0, str(ROOT / "src"))
 sys.path.append(str(ROOT / "scripts"))
-_TEMPLATE = re.compile(r"\{\{ \$(?:labels\.)?(?:juju_)?(\w+)(?: \| [^}]+)? \}\}B?")
-"""A placeholder that Prometheus fills in, such as `{{ $labels.juju_unit }}`."""
 
 
 def render(name: str) -> str:
@@ -348,13 +346,12 @@ def alerts() -> Iterator[str]:
     """Yield a table of the alert rules, each linked to its runbook."""
     groups = load("src/cos/alerts.yaml")["groups"]
     yield table(
-        ("Alert", "Severity", "After", "Summary"),
+        ("Alert", "Severity", "After"),
         (
             (
                 f"[{rule['alert']}](../troubleshooting/alerts.md#{rule['alert'].lower()})",
                 rule["labels"]["severity"],
                 rule.get("for", "0m"),
-                _TEMPLATE.sub(lambda found: found[1].upper(), rule["annotations"]["summary"]),
             )
             for group in groups
             for rule in group["rules"]
