@@ -5,11 +5,10 @@
 health:
   description: Report whether the cluster and its backups are healthy.
   x-help: |
-    The first result, abstract, says whether the cluster is healthy, which writes would be lost with
-    its machines, and which restores and repairs were recent. summary has the members, alarms,
-    database size, memory, certificate expiry and etcd versions, and backups describes the backups.
-    For scripts, healthy is true or false, reason names the cause of the unit's status, advisories
-    lists what needs attention, and role, operations and paused give the mode.
+    abstract gives the verdict, the writes at risk, and recent restores and repairs. summary and
+    backups have the details. For scripts, healthy is true or false, reason names the cause of the
+    unit's status, advisories lists what needs attention, and role, operations and paused give the
+    mode.
   params:
     format:
       type: string
@@ -55,13 +54,10 @@ restore:
   description: Replace all data with a backup, a point in time or a file.
   x-help: |
     Replace all data with a backup, a point in time or a snapshot file. Leader only. It acts at
-    once, unless you give dry-run=true. It stops, and gives the command for each choice, if "latest"
-    or "proven" would leave out newer data, or if the cluster would lose all its keys.
-    The new data is verified and must fit in
-    quota-backend-bytes. A failed restore puts the previous data back. The action returns when the
-    restore has started, with revision, units, generation, authentication (its state afterwards),
-    any warning, and for a backup, backup-id and backup-time. For deleted keys, prefer undelete. If
-    a unit still has its data, prefer recover.
+    once, unless you give dry-run=true. A failed restore puts the previous data back. The action
+    returns when the restore has started, with revision, units, generation, authentication (its
+    state afterwards), any warning, and for a backup, backup-id and backup-time. For deleted keys,
+    prefer undelete. If a unit still has its data, prefer recover.
   params:
     path:
       type: string
@@ -75,17 +71,17 @@ restore:
       x-allow-empty: [path, time, revision]
       description: |
         An ID from list-backups, "latest" for the newest sound backup, or "proven" for the newest
-        verified one. This leaves out archived changes, which the result left-out counts;
-        time=latest includes them. Only its ID restores a backup that is damaged or in doubt.
-        Without a remote, "latest" is the leader's newest local snapshot.
+        verified one. Those two stop if there is newer data. The result left-out counts the archived
+        changes, which only time and revision restore. Without a remote, "latest" is the leader's
+        newest local snapshot.
     time:
       type: [string, number]
       minimum: 1
       x-allow-empty: [path, backup-id, revision]
       description: |
         "latest" restores all that can be recovered: the best backup, plus any archived changes. Or
-        give a date and time with a zone (2026-12-18T19:00:00Z), a Unix time, or an age such as 10m.
-        Without the archive, it must be the time of a backup or a local snapshot.
+        give a time such as 2026-12-18T19:00:00Z or 10m. Without the archive, it must be that of a
+        backup or a local snapshot.
     revision:
       type: integer
       minimum: 1
@@ -122,23 +118,20 @@ restore:
       type: boolean
       default: false
       description: |
-        Accept a database file without a snapshot's hash, such as a copy of member/snap/db. A
-        database inside a folder, a tar file or a zip file does not need this.
+        Accept a bare database file without a snapshot's hash, such as a copy of member/snap/db.
     dry-run:
       type: boolean
       default: false
       description: |
-        Only check the data, and return the results and any warning. For a file, fail if a firewall
-        would keep the other units from fetching it.
+        Only check the data, and return the results and any warning.
   additionalProperties: false
 
 generate-client-certificates:
   description: Issue a client certificate, packed with its key and the CA.
   x-help: |
     Issue a client certificate, and pack it with its key and the server CA into
-    /home/ubuntu/etcd_client_credentials.tar.gz. With prefix, read-only or json-gateway, also create
-    the etcd user. Returns common-name, serial, expires, copy.cmd (a download command) and access,
-    which says what the holder can do. "admin" means all keys, users and members.
+    /home/ubuntu/etcd_client_credentials.tar.gz. Returns common-name, serial, expires, copy.cmd (a
+    download command) and access (what the holder can do).
   params:
     common-name:
       type: [string, number, boolean]
@@ -284,9 +277,9 @@ finish-rotation:
   description: Stop waiting for clients to move to a new CA or certificate.
   x-help: |
     End the wait of authority-overlap, once every client trusts the new CA and has a new
-    certificate. Leader only. The members then drop the old CA, restarting one at a time. It also
-    ends the wait for an etcd-client application in another model, revokes the certificates that
-    such applications have replaced, and confirms a restart of clients that the status asked for.
+    certificate. Leader only. The members then drop the old CA. It also ends the wait for
+    etcd-client applications in other models, revokes their replaced certificates, and confirms a
+    restart of clients that the status asked for.
   additionalProperties: false
 
 member-list:
@@ -344,11 +337,11 @@ endpoint-status:
 usage:
   description: Show what fills the database.
   x-help: |
-    Show what fills the database: each prefix's keys, size, history, write rate and leases. The
-    action reads this unit's database file, so it works under a NOSPACE alarm and without quorum.
-    Returns usage (the table), revision, keys, forecast and, in bytes, db-size, db-in-use, quota,
-    room (what quota, disk and memory allow), disk-free, wal-bytes, live-bytes and history-bytes.
-    It adds seconds-to-quota if the database will fill its room within a year.
+    Show what fills the database: each prefix's keys, size, history, write rate and leases. It works
+    under a NOSPACE alarm and without quorum. Returns usage (the table), revision, keys, forecast
+    and, in bytes, db-size, db-in-use, quota, room (what quota, disk and memory allow), disk-free,
+    wal-bytes, live-bytes and history-bytes. It adds seconds-to-quota if the database will fill its
+    room within a year.
   params:
     prefix:
       type: [string, integer]
@@ -359,9 +352,8 @@ usage:
     since:
       type: [string, integer]
       description: |
-        Rank the prefixes by what they gained since an age such as 24h, a date and time with a
-        zone, or a revision. With authentication, also name the users that may write to each.
-        Adds the results since-revision and since-time.
+        Rank the prefixes by what they gained since an age such as 24h, a date and time with a zone,
+        or a revision. Adds the results since-revision and since-time.
     depth:
       type: integer
       minimum: 1
@@ -449,8 +441,7 @@ restart:
   description: Restart etcd on every unit, one at a time.
   x-help: |
     Restart etcd on every unit, one at a time, and only while the other members keep quorum. With
-    one or two units, requests pause briefly. Leader only. The action returns at once, and juju
-    status names the units that have yet to restart.
+    one or two units, requests pause briefly. Leader only. Follow it in juju status.
   additionalProperties: false
 
 move-leader:
@@ -468,8 +459,7 @@ recover:
   description: Rebuild a cluster that has lost quorum, from one unit's data.
   x-help: |
     Rebuild the cluster from one unit's data after a majority is permanently lost. Leader only. Read
-    the preview before you remove any unit, because you may need its disk. Writes that reached only
-    the lost members, or that follow damage in the write-ahead log, are lost. If no unit has the
+    the preview before you remove any unit. Writes that this data lacks are lost. If no unit has the
     data, use restore. After a restore of the Juju controller, this action only updates Juju's
     records.
   params:
@@ -484,8 +474,7 @@ recover:
       type: boolean
       default: false
       description: |
-        Start the recovery. First power off the lost machines, because a running majority would
-        accept writes that are then lost. The recovery waits until you remove their units.
+        Start the recovery. First power off the lost machines, and remove their units.
   additionalProperties: false
 
 take-over:
@@ -559,8 +548,8 @@ compact:
   description: Discard the history of all keys. This cannot be undone.
   x-help: |
     Discard the history of all keys before a revision. It acts at once, and cannot be undone.
-    Watchers behind that revision get an error. The file shrinks only with defrag. If the archive is
-    on, the action waits up to 40 seconds for it to reach that revision, and otherwise fails.
+    Watchers behind that revision get an error. The file shrinks only with defrag. It fails if the
+    archive does not reach that revision within 40 seconds.
   params:
     revision:
       type: [string, integer]
@@ -583,10 +572,9 @@ defrag:
   description: Shrink the members' database files, one at a time.
   x-help: |
     Defragment the members one at a time, the raft leader last. Returns each size before and after,
-    in bytes. A member with over 32 MiB in use is restarted and hidden from clients. Where that is
-    not possible, its clients wait, and the result has a warning. The action fails if a member is
-    unhealthy, is a learner or keeps sending snapshots, or if this unit's disk has no room for a
-    second copy. Under NOSPACE, members that are down are skipped.
+    in bytes. A member with over 32 MiB in use is restarted and hidden from clients, or else the
+    result has a warning. The action needs healthy members, except under NOSPACE, and disk space for
+    a second copy.
   params:
     member:
       type: [string, integer]
@@ -606,8 +594,7 @@ upgrade:
   x-help: |
     Upgrade all units to the staged etcd release, through the bundled releases in between. Leader
     only. If none is staged, a cluster that runs the distribution's package by default moves to the
-    bundled release. The preview prints the route and runs the checks. Each release is tested on a
-    copy of the data, and rolled back if it fails.
+    bundled release. The preview prints the route and runs the checks.
   params:
     confirm:
       type: boolean
@@ -939,9 +926,8 @@ export-credentials:
   x-help: |
     Put what a standby needs into a Juju secret, which gives full access to this cluster. Leader
     only. From now on, this cluster stops if its standby is promoted. It needs the archive. Returns
-    secret-id, folder and copy.cmd (which saves the secret to a file). Keep that file outside Juju, so
-    that clients keep their certificates after a total loss. Run it again after `rotate-ca
-    domain=client` or a change of cluster-name.
+    secret-id, folder and copy.cmd (which saves the secret to a file). With that file, clients also
+    keep their certificates after a total loss.
   additionalProperties: false
 
 reinstate:
@@ -979,8 +965,7 @@ promote:
       type: boolean
       default: false
       description: |
-        Promote despite the obstacles in the preview, such as a primary that may be running, writes
-        that cannot be restored, or revocations that have not arrived.
+        Promote despite the obstacles in the preview.
     rehearsal:
       type: boolean
       default: false

@@ -52,8 +52,7 @@ options:
     default: true
     description: |
       Whether to defragment a member whose unused space exceeds both auto-defrag-free-percent and
-      auto-defrag-free-bytes. Members go one at a time, as in the defrag action, while the cluster
-      is healthy and no other operation runs.
+      auto-defrag-free-bytes. It waits until the cluster is healthy.
   auto-defrag-free-percent:
     type: int
     default: 50
@@ -117,8 +116,7 @@ options:
     default: TLS1.2
     description: |
       Lowest TLS version for clients, peers and metrics, one of TLS1.2 and TLS1.3. TLS1.3 is not
-      applied before etcd 3.4.25 or 3.5.8. All cipher suites have forward secrecy and authenticated
-      encryption.
+      applied before etcd 3.4.25 or 3.5.8.
   extra-settings:
     type: string
     default: ""
@@ -139,8 +137,8 @@ options:
     description: |
       A Juju user secret, granted to this application, whose field rclone-conf holds an rclone
       configuration file. The optional field environment holds variables such as AWS_ROLE_ARN, one
-      NAME=value per line. Quotes, comments and export are accepted. The optional field ca-cert
-      holds the PEM certificate of a store's private CA, which is trusted beside the system's CAs.
+      NAME=value per line. The optional field ca-cert holds the PEM certificate of a store's private
+      CA, which is trusted beside the system's CAs.
   backup-passphrase:
     type: secret
     description: |
@@ -181,7 +179,7 @@ options:
     description: |
       How far back you can restore, as a duration with a unit, from 1s to 365d. 0 sets no time
       limit. The archive holds at most 120,000 segments, which is 14 days of steady writes at the
-      default interval. The backup that the oldest time needs is kept despite backup-retention.
+      default interval.
   backup-bandwidth:
     type: int
     default: 0
@@ -260,8 +258,7 @@ options:
     description: |
       Up to 16 comma-separated addresses, such as etcd.example.com or 10.0.0.5:443, that clients get
       instead of the members' or haproxy's addresses. Use it for a load balancer or DNS name outside
-      Juju. The port defaults to the port option. The addresses are first added to the server
-      certificates, without a restart.
+      Juju. The port defaults to the port option.
   authority-overlap:
     type: string
     default: 1d
@@ -325,10 +322,9 @@ options:
     default: true
     description: |
       Whether to discard old history before the database outgrows its quota, disk or memory, and to
-      compact, defragment and disarm NOSPACE if it is full all the same. The charm keeps the history
-      that auto-compaction-retention covers or, if that is off, as much as fits. History that is not
-      archived goes only if writes would stop. If false, a full database blocks writes until you run
-      compact, defrag and alarm-disarm.
+      compact, defragment and disarm NOSPACE if it is full all the same. History that
+      auto-compaction-retention covers is kept. If false, a full database blocks writes until you
+      run compact, defrag and alarm-disarm.
   recover-quorum-loss:
     type: boolean
     default: false
@@ -339,9 +335,9 @@ options:
     type: boolean
     default: false
     description: |
-      Whether to restore automatically when no unit has data. The charm uses the newest backup that
-      this application signed, preferring a verified one, plus the archive. If false, or if no
-      backup was verified, the units wait for the restore action.
+      Whether to restore automatically when no unit has data. The charm restores the newest data
+      that this application signed. If false, or if no backup was verified, the units wait for the
+      restore action.
   channel:
     type: string
     default: auto

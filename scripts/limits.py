@@ -8,14 +8,13 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from backup import schedule, verify
-from backup.admin.undelete import past
 from backup.catalog import pins
 from backup.pitr import pruning
 from backup.remote import process as rclone_process
 from backup.remote import settings as remote_settings
 from backup.restore import unpacker
-from cluster.access import admission, trust
-from cluster.analysis import data_gate, queries, revision_bump, routing
+from cluster.access import admission
+from cluster.analysis import data_gate, queries
 from cluster.maintenance import policy as maintenance
 from cluster.maintenance import room
 from cluster.model import versions
@@ -25,13 +24,11 @@ from cluster.takeover import preconditions
 from cluster.upgrade import rollout
 from commands.diagnostics import check_machine, usage
 from commands.framework import action_base, parameters
-from etcd.admin import old_cluster
 from etcd.changelog import events, leases
 from etcd.release import dry_run
 from etcd.server import config_check
 from hook.backups import last_writes, related_remote
 from hook.context import settings
-from hook.lifecycle import installed_releases
 from hook.standby import orders
 from keeper.archiver import poller, spool, start
 from keeper.backups import verifier
@@ -233,11 +230,6 @@ def backups() -> Rows:
             f"{duration(poller._MAX_LAG)} behind etcd, it skips those changes and requests a "
             "backup.",
         ),
-        (
-            "Search for the deletion of a namespace",
-            f"The last {duration(past._SEARCH_PERIOD)} of the archive",
-        ),
-        ("Jump of the revision in a restore or recovery", f"{revision_bump.MARGIN:,}"),
     ]
 
 
@@ -282,10 +274,6 @@ def timeouts() -> Rows:
             "For a unit without a healthy member to prepare a restore, once the first unit has",
             f"{duration(POLICY.prepare_lag)}, or as long as the first unit took if that is longer",
         ),
-        (
-            "For the confirmation of a restore, before the members restart to let the charm in",
-            scaled(restore.HOLD_TIMEOUT, disk),
-        ),
         ("For a restored cluster to become healthy", scaled(POLICY.confirm_deadline, disk)),
         ("For the verification of a backup", scaled(verification, disk / verify._PASSES)),
         (
@@ -293,28 +281,6 @@ def timeouts() -> Rows:
             scaled(rollout.DRY_RUN_TIMEOUT, disk / rollout._PASSES),
         ),
         ("For a new etcd release to start", scaled(rollout.START_TIMEOUT, disk)),
-        (
-            "After an upgrade, before the previous release and its snapshot are deleted",
-            duration(installed_releases.RETENTION),
-        ),
-        (
-            "For a member that is down, before a full database is freed",
-            f"{duration(maintenance.DOWN_WAIT)}, or {duration(maintenance.RESTART_WAIT)} during "
-            "a rolling restart",
-        ),
-        (
-            "For the load balancer, before a member restarts",
-            duration(routing.DRAIN_DELAY),
-        ),
-        (
-            "In a takeover: for requests that show a member's clients",
-            duration(old_cluster.SAMPLE_SECONDS),
-        ),
-        (
-            "For more `etcd-client` requests to share a restart",
-            f"{duration(trust.SETTLE)} after the last request, and {duration(trust.MAX_DELAY)} "
-            "at most",
-        ),
     ]
 
 

@@ -149,8 +149,7 @@ REASONS: Mapping[str, Reason] = {
         "A restore is in progress.",
         "If a unit misses the deadline in the message, the restore continues if the others have "
         "quorum, and is rolled back otherwise.",
-        "Start the machine and the Juju agent of the named unit. If it is lost, run `juju "
-        "remove-unit --force UNIT`.",
+        "See [A restore does not finish](../troubleshooting/index.md#a-restore-does-not-finish).",
     ),
     "rolled-back": Reason(
         "maintenance",
@@ -175,9 +174,8 @@ REASONS: Mapping[str, Reason] = {
         ),
         "Most voters are gone or unreachable, so the cluster accepts no writes.",
         "It waits, unless `recover-quorum-loss` is on and their units were removed.",
-        "Start the machines, or fix the network. Only if they are lost for good, read the "
-        "preview of `juju run etcd/leader recover` before you remove any unit. A recovery can "
-        "lose the newest writes.",
+        "Start the machines, or fix the network. If they are lost for good, "
+        "[recover](../how-to/recover-quorum-loss.md) before you remove any unit.",
     ),
     "recovering": Reason(
         "maintenance",
@@ -234,9 +232,8 @@ REASONS: Mapping[str, Reason] = {
         "blocks writes.",
         "Once a majority agrees, the charm replaces the member that differs, and keeps its old "
         "data. A member that only copied another does not count.",
-        "Start any member that is down. If there is still no majority, compare the members with "
-        "`juju run etcd/leader health`. Then run `juju remove-unit UNIT` for the wrong one, or "
-        "`juju run etcd/leader restore time=latest dry-run=true --wait=1h`.",
+        "See [Members hold different "
+        "data](../troubleshooting/index.md#members-hold-different-data).",
     ),
     "hung": Reason(
         "blocked",
@@ -244,9 +241,9 @@ REASONS: Mapping[str, Reason] = {
         "etcd was restarted three times within an hour, or a restart would cost quorum. A "
         "blocked journald is one cause.",
         "It tries again an hour after the first restart, if the others have quorum.",
-        "Start any member that is down. Check journald, the disk and the network: `juju ssh UNIT "
-        "sudo journalctl -u etcd`. To restart etcd now, run `juju exec --unit UNIT -- systemctl "
-        "kill -s KILL etcd`.",
+        "Start any member that is down, and see "
+        "[EtcdMemberStalled](../troubleshooting/alerts.md#etcdmemberstalled). To restart etcd "
+        "now, run `juju exec --unit UNIT -- systemctl kill -s KILL etcd`.",
     ),
     "clock": Reason(
         "blocked",
@@ -351,9 +348,8 @@ REASONS: Mapping[str, Reason] = {
         "Every unit has reported that it has no data.",
         "It starts nothing.",
         "If `juju storage` lists a disk with the data, run `juju attach-storage UNIT DISK`. "
-        "Otherwise run `juju run etcd/leader restore time=latest dry-run=true --wait=1h`, and "
-        "then the command that it prints. Without a backup, run `juju remove-application etcd` "
-        "and deploy again.",
+        "Otherwise [restore a backup](../how-to/recover-total-loss.md). Without one, run `juju "
+        "remove-application etcd` and deploy again.",
     ),
     "takeover-blocked": Reason(
         "blocked",
@@ -435,16 +431,14 @@ REASONS: Mapping[str, Reason] = {
         "Backups are failing, out of date or misconfigured. The status is waiting until a "
         "relation provides credentials.",
         "etcd keeps serving, and the keeper retries.",
-        "Fix the cause. Then run the command in the message, or else `juju run etcd/leader "
-        "create-backup --wait=1h`.",
+        "See [Backups fail](../troubleshooting/backups.md).",
     ),
     "keeper": Reason(
         "blocked",
         ("etcd-keeper keeps failing at …",),
         "A task of the keeper has failed for a minute, or been stuck for an hour.",
         "etcd keeps serving.",
-        "Read `journalctl -u etcd-keeper` on the unit, and fix the cause. If the task is stuck, "
-        "run `sudo systemctl restart etcd-keeper` there.",
+        "See [EtcdKeeperTaskFailing](../troubleshooting/alerts.md#etcdkeepertaskfailing).",
     ),
     "packages": Reason(
         "blocked",
