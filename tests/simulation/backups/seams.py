@@ -22,9 +22,9 @@ import pytest
 
 import background
 from backup import create, verify, worker
-from backup.catalog import compression, listing
+from backup.catalog import compression, listing, manifest
 from backup.catalog.manifest import Manifest
-from backup.catalog.owner import FolderOwner, Heartbeat
+from backup.catalog.owner import Deletions, FolderOwner, Heartbeat
 from backup.catalog.repository import Catalog
 from backup.pitr import lease_check
 from backup.remote import rclone
@@ -87,13 +87,18 @@ def _in_memory(method: Callable, otherwise: Callable) -> Callable:
     def call(file: StateFile, *args: object) -> Any:
         path = str(file.path)
         if method is _load and path.endswith("/manifest.json"):
-            return Manifest.from_json(file.path.read_text())  # This remembers its results.
+            return Manifest.from_json(_read(path).decode())  # This remembers its results.
         if "/data/" in path or "/work-" in path or path.endswith("/uploads"):
             return otherwise(file, *args)
         name = path[path.rfind("/", 0, path.rfind("/")) :]
         return method(CLOCK.world.machine.disk, name, *args)
 
     return call
+
+
+def _read(path: str | pathlib.Path) -> bytes:
+    with open(path, "rb", buffering=0) as file:  # `Path.open` is slower.
+        return file.read()
 
 
 def _load(disk: dict[str, Any], name: str) -> Any:
@@ -129,7 +134,7 @@ def _check_leases(plan: Any, *others: Any) -> lease_check.LeaseCheck:
 @contextlib.contextmanager
 def installed() -> Generator[pathlib.Path]:
     """Replace the I/O while the block runs, and yield a directory for the worlds."""
-    remember = functools.lru_cache(512)
+    remember = functools.lru_cache(4096)
     replacements = (
         # The clock, chance and threads.
         *(
@@ -186,6 +191,11 @@ def installed() -> Generator[pathlib.Path]:
         (FolderOwner, "from_json", staticmethod(remember(FolderOwner.from_json))),
         (Heartbeat, "from_json", staticmethod(remember(Heartbeat.from_json))),
         (Manifest, "from_json", staticmethod(remember(Manifest.from_json))),
+        (Deletions, "from_json", staticmethod(remember(Deletions.from_json))),
+        (manifest, "format_time", remember(manifest.format_time)),
+        (pathlib.Path, "read_bytes", _read),
+        (pathlib.PurePath, "__truediv__", remember(pathlib.PurePath.__truediv__)),
+        (pathlib.PurePath, "with_name", remember(pathlib.PurePath.with_name)),
         (listing, "_read_signature", remember(listing._read_signature)),
         *(
             (RemoteSettings, name, property(remember(vars(RemoteSettings)[name].fget)))
