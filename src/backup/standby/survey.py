@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -97,7 +98,9 @@ class PrimarySurvey(msgspec.Struct, frozen=True):
             return "the primary was restored or recovered, and has no backup of its new data yet"
         if newest.cluster_id != point.base.cluster_id and newest.revision > point.revision:
             return "the primary was restored or recovered, and this unit lacks its new data"
-        unsigned = [m.revision for m in listing.manifests if m.id not in listing.authentic]
+        # An older backup can have a higher revision, if the primary has taken its folder over.
+        later = itertools.takewhile(lambda m: m.id != newest.id, listing.manifests)
+        unsigned = [m.revision for m in later if m.id not in listing.authentic]
         unreadable = (int(name.split("-")[2][1:]) for name in listing.unreadable)
         last = max((newest.revision, *unreadable, *(each.last for each in self.segments)))
         if max(unsigned, default=0) > max(last, point.revision):
