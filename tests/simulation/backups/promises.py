@@ -61,6 +61,9 @@ def read_folder(world: World, bucket: Bucket, folder: str) -> Folder:
                     found.backups[backup_id] = world.snapshots[backup_id]
                     found.verified.update([backup_id] if manifest.verified_at else ())
     order = sorted(found.backups.items(), key=lambda b: (b[1].state.number, b[1].taken_at, b[0]))
+    # If two clusters took turns, all backups of the cluster that wrote last count as newer.
+    last = {each.cluster_id: position for position, (_, each) in enumerate(order)}
+    order.sort(key=lambda b: last[b[1].cluster_id])
     return found._replace(backups=dict(order[::-1]))
 
 

@@ -67,3 +67,9 @@ def test_damaged_manifest_with_an_intact_twin_stops_no_recovery():
 def test_new_archiver_may_delete_a_damaged_last_segment():
     with seams.installed() as root:
         assert history.play(root, 24406, ("corrupt", "restart", "store_down", "store_down")) == ""
+
+
+def test_retention_counts_a_cluster_together_after_it_takes_its_folder_back():
+    with seams.installed() as root:
+        script = ("toggle_remote", "wait_hours", "twin", "set_retention", "twin", "replace_units")
+        assert history.play(root, 38153, (*script, "restart", "wait_hours")) == ""
