@@ -256,9 +256,8 @@ check-authentication:
 rotate-ca:
   description: Replace one of the cluster's own CAs.
   x-help: |
-    Replace one of the cluster's own CAs while it keeps serving. Leader only. The preview shows the
-    replaced certificates, the restarts, and the clients that need new certificates. An expiring CA
-    needs no rotation.
+    Replace one of the cluster's own CAs while it keeps serving. Leader only. An expiring CA needs
+    no rotation.
   params:
     domain:
       type: string
@@ -338,10 +337,9 @@ usage:
   description: Show what fills the database.
   x-help: |
     Show what fills the database: each prefix's keys, size, history, write rate and leases. It works
-    under a NOSPACE alarm and without quorum. Returns usage (the table), revision, keys, forecast
-    and, in bytes, db-size, db-in-use, quota, room (what quota, disk and memory allow), disk-free,
-    wal-bytes, live-bytes and history-bytes. It adds seconds-to-quota if the database will fill its
-    room within a year.
+    under a NOSPACE alarm and without quorum. Returns usage (the table), revision, keys, forecast,
+    any seconds-to-quota and, in bytes, db-size, db-in-use, quota, room, disk-free, wal-bytes,
+    live-bytes and history-bytes.
   params:
     prefix:
       type: [string, integer]
@@ -482,7 +480,7 @@ take-over:
   x-help: |
     Join the running cluster that the option take-over names. Leader only. The preview returns the
     old members, their size, checks and ready. The action saves a verified snapshot, and the units
-    then join one at a time. To copy a cluster that can be stopped, use restore.
+    then join.
   params:
     confirm:
       type: boolean
@@ -593,8 +591,8 @@ upgrade:
   description: Upgrade all units to the staged etcd release.
   x-help: |
     Upgrade all units to the staged etcd release, through the bundled releases in between. Leader
-    only. If none is staged, a cluster that runs the distribution's package by default moves to the
-    bundled release. The preview prints the route and runs the checks.
+    only. If none is staged, a cluster on the distribution's package by default moves to the bundled
+    release. The preview prints the route and runs the checks.
   params:
     confirm:
       type: boolean
@@ -654,7 +652,7 @@ create-backup:
       default: false
       description: |
         Accept that earlier backups are missing. That resumes scheduled backups, and ends the alert
-        about vanished ones. Give this only if they are gone for good, not if a disk is unmounted.
+        about vanished ones. Give this only if they are gone for good.
   additionalProperties: false
 
 list-backups:
@@ -755,8 +753,8 @@ history:
 diff-backup:
   description: Show which keys differ from a point in time or a snapshot file.
   x-help: |
-    Show which keys were added, changed and deleted since a point in time or a snapshot file. The
-    old data is restored into a temporary etcd on this unit. To see each single change, use history.
+    Show which keys were added, changed and deleted since a point in time or a snapshot file. To see
+    each single change, use history.
   params:
     time:
       type: [string, number]
@@ -808,8 +806,7 @@ undelete:
   x-help: |
     Restore deleted keys, selected by prefix, namespace or include, as they were just before their
     most recent deletion. With time or revision, restore all that were deleted since. Existing keys
-    keep their values, unless you add overwrite. Locks, elections and keys whose lease has expired
-    are skipped.
+    keep their values, unless you add overwrite.
   params:
     time:
       type: [string, number]
@@ -848,8 +845,7 @@ undelete:
       items: {type: string}
       description: |
         Restore only keys that match one of these comma-separated shell patterns, such as
-        /registry/secrets/*. A * also matches slashes. Kubernetes events are skipped, unless prefix
-        or a pattern names their path, /registry/events/.
+        /registry/secrets/*. A * also matches slashes.
     exclude:
       type: [string, array]
       items: {type: string}

@@ -123,8 +123,7 @@ options:
     description: |
       Further etcd settings, as flags ("--max-wals=10 --enable-pprof") or YAML ("max-wals: 10").
       Names may have underscores, and the prefix experimental- is optional. The charm rejects
-      settings that it manages, that endanger data or TLS, or that the running release does not
-      know. A change restarts the members one at a time.
+      settings that it manages, that endanger data or TLS, or that etcd would ignore.
   backup-remote:
     type: string
     default: ""
@@ -233,10 +232,10 @@ options:
     type: secret
     description: |
       A Juju user secret, granted to this application, with PEM files for the cluster in take-over.
-      Give the fields ca-cert and ca-key. Without ca-key, give client-cert, client-key, peer-cert,
-      peer-key, and optionally server-cert and server-key. For a separate peer CA, add peer-ca-cert
-      and optionally peer-ca-key. A peer-cert that names the unit's address is used even with a CA
-      key. Leave this unset if that cluster's CA is on the certificates relation.
+      Give ca-cert and ca-key, or ca-cert, client-cert, client-key, peer-cert and peer-key. Optional
+      fields are server-cert, server-key, peer-ca-cert and peer-ca-key. A peer-cert that names the
+      unit's address is used even with a CA key. Leave this unset if that cluster's CA is on the
+      certificates relation.
   standby-of:
     type: secret
     description: |
@@ -273,7 +272,7 @@ options:
     description: |
       Key type of signing requests on the certificates relation: rsa (2048 bits) or ec (P-256). The
       Vault charm signs only rsa, and EasyRSA generates its own keys. A change requests new
-      certificates, without a restart. Certificates from the cluster's own CAs are not affected.
+      certificates.
   authentication:
     type: boolean
     description: |

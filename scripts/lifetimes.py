@@ -5,10 +5,8 @@ from __future__ import annotations
 from limits import duration
 
 from backup.catalog import listing, signing
-from cluster.model import repair
 from hook.certificates import db_clients
-from hook.standby import export
-from tls import ca, issued, renewal, revocation, scrapers
+from tls import ca, renewal, revocation
 
 COLUMNS = ("Subject", "Lifetime or growth", "What happens")
 _DUE = f"with {renewal.FRACTION:.0%} of its lifetime left"
@@ -73,17 +71,9 @@ ROWS = (
         "client.",
     ),
     (
-        "The CRL",
-        "Grows with each revocation",
-        f"An entry is dropped {revocation._CLOCK_ALLOWANCE // 86400} days after its certificate "
-        f"expires. Beyond {revocation._MAX_REVOKED:,} entries, it is dropped at the expiry, but "
-        "never earlier. etcd ignores the CRL's own dates.",
-    ),
-    (
-        "Databags",
-        "Grow with each certificate",
-        f"Bounded: the charm issues no more than {issued.MAX_VALID} valid client certificates, "
-        f"{scrapers.MAX_CERTIFICATES} for metrics, and {revocation._MAX_PER_UNIT} for each unit.",
+        "A revocation",
+        f"Until {revocation._CLOCK_ALLOWANCE // 86400} days after the certificate expires",
+        "Dropped. etcd ignores the CRL's own dates.",
     ),
     (
         "The key that signs backups",
@@ -91,17 +81,10 @@ ROWS = (
         f"Renewed. The first and the last {signing._MAX_KEYS} keys still verify.",
     ),
     (
-        "Juju secrets",
-        "A revision for each renewal",
-        "Bounded: unused revisions are removed. Juju before 3.6.11 cannot do so safely, and "
-        "gains a few revisions a year. Secrets of ended relations have a [limit](limits.md).",
-    ),
-    (
         "A standby's export",
         "Does not expire",
         "Renewed through the remote. After `rotate-ca domain=client`, the standby "
-        "[asks for a new one](../how-to/standby.md#keep-the-export-current). "
-        f"Bounded to {export.MAX_LENGTH:,} characters.",
+        "[asks for a new one](../how-to/standby.md#keep-the-export-current).",
     ),
     (
         "Backups",
@@ -118,7 +101,6 @@ ROWS = (
     (
         "Logs",
         "Grow steadily",
-        "Bounded by journald and Juju. etcd prunes its write-ahead log. The list of repairs "
-        f"keeps {repair.KEPT_PER_KIND} of each kind.",
+        "Bounded by journald and Juju",
     ),
 )

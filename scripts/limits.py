@@ -34,7 +34,7 @@ from keeper.archiver import poller, spool, start
 from keeper.backups import verifier
 from machine import files
 from relations import etcd_client, etcd_client_schema, fields
-from tls import certificate, client_archive, pinning, revocation, scrapers
+from tls import certificate, client_archive, issued, pinning, revocation, scrapers
 from values import addresses, etcd_options, extra_settings, lengths, sans
 from values.durations import DAY, HOUR
 
@@ -266,13 +266,8 @@ def timeouts() -> Rows:
         ),
         (
             "For all units to prepare a restore",
-            f"{scaled(POLICY.prepare_deadline, restore._SLOWEST_DOWNLOAD)}. Once the first unit "
-            f"is ready, the limit drops to twice that unit's time plus "
-            f"{duration(POLICY.prepare_lag)}, but not below {duration(POLICY.prepare_deadline)}.",
-        ),
-        (
-            "For a unit without a healthy member to prepare a restore, once the first unit has",
-            f"{duration(POLICY.prepare_lag)}, or as long as the first unit took if that is longer",
+            f"{scaled(POLICY.prepare_deadline, restore._SLOWEST_DOWNLOAD)}, or less once the "
+            "first unit is ready",
         ),
         ("For a restored cluster to become healthy", scaled(POLICY.confirm_deadline, disk)),
         ("For the verification of a backup", scaled(verification, disk / verify._PASSES)),
@@ -302,6 +297,7 @@ def certificates() -> Rows:
     """Return the limits on what clients may ask for."""
     return [
         ("`common-name` of a client certificate", f"{client_archive.MAX_NAME_BYTES} bytes"),
+        ("Valid client certificates", str(issued.MAX_VALID)),
         ("Valid certificates for metrics", str(scrapers.MAX_CERTIFICATES)),
         (
             "Revocations that are kept after the certificate expires",
