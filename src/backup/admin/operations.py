@@ -303,9 +303,19 @@ class Operations(msgspec.Struct, frozen=True):
         return structs.replace(points, listing=listing)
 
     def describe_empty(self, cluster_name: str = "") -> str:
-        """Return the message for a cluster's folder that has no backup."""
+        """Return the message for a folder without backups. Similar folders are named first."""
         folder = resolve_folder(self.folder, cluster_name)
-        return _describe_empty(self.require_remote(), folder)
+        remote = self.require_remote()
+        message = f"there is no backup in the folder {folder} of {remote.location}"
+        others = sorted(
+            _find_clusters(remote) - {folder},
+            key=lambda name: (-difflib.SequenceMatcher(None, folder, name).ratio(), name),
+        )
+        if not others:
+            return f"{message}. Check cluster-name, and that any share is mounted"
+        names = ", ".join(untrusted.printable(name, 120) for name in others[:_MAX_LISTED])
+        more = f" and {len(others) - _MAX_LISTED} more" if len(others) > _MAX_LISTED else ""
+        return f"{message}. To read another folder, give cluster-name as one of {names}{more}"
 
     def archive(self, cluster_name: str = "", secondary_only: bool = False) -> archive.Archive:
         """Return a cluster's change archive.
@@ -565,20 +575,6 @@ def select(listing: Listing, wanted: str, *, sound: bool = True) -> Manifest:
         return choice.choose(RecoveryPoints(listing), choice.Named(wanted, sound)).base
     except LookupError as error:
         raise BackupError(str(error)) from error
-
-
-def _describe_empty(remote: rclone.Remote, folder: str) -> str:
-    """Return the message for a folder without backups. Similar folders are named first."""
-    message = f"there is no backup in the folder {folder} of {remote.location}"
-    others = sorted(
-        _find_clusters(remote) - {folder},
-        key=lambda name: (-difflib.SequenceMatcher(None, folder, name).ratio(), name),
-    )
-    if not others:
-        return f"{message}. Check cluster-name, and that any share is mounted"
-    names = ", ".join(untrusted.printable(name, 120) for name in others[:_MAX_LISTED])
-    more = f" and {len(others) - _MAX_LISTED} more" if len(others) > _MAX_LISTED else ""
-    return f"{message}. To read another folder, give cluster-name as one of {names}{more}"
 
 
 def _find_clusters(remote: rclone.Remote) -> set[str]:

@@ -12,7 +12,6 @@ import msgspec
 from backup.catalog import manifest
 from backup.pitr import archive
 from backup.pitr.recovery_points import RecoveryPointError, RecoveryPoints
-from etcd import proto
 from etcd.changelog import segment
 from values import times
 from values.invalid import InvalidValueError, quote
@@ -60,18 +59,6 @@ class ArchivedChange(msgspec.Struct, frozen=True):
     at: float
     deleted: bool
     key: bytes
-
-
-class KeyHistory(msgspec.Struct, frozen=True):
-    """The changes to one key in one segment.
-
-    Attributes:
-        ended: the Unix time at which the segment ended.
-        versions: each change's revision and value, newest first. A delete has the value None.
-    """
-
-    ended: float
-    versions: list[tuple[int, bytes | None]]
 
 
 class SegmentChanges(NamedTuple):
@@ -187,19 +174,6 @@ class HistoryReader:
             if change.key.startswith(prefix) and change.at >= since
         )
         return tuple(collections.deque(changes, maxlen=count))
-
-    def iter_key_history(self, key: bytes, since: float) -> Iterator[KeyHistory]:
-        """Yield the changes to a key in the newest cluster, newest first.
-
-        Segments that ended before the Unix time `since` are not read.
-        """
-        newest = next(reversed(self.points.timelines), 0)
-        for each, changes in self.iter_backwards(newest, since, key.__eq__):
-            versions = [
-                (c.revision, None if c.deleted else proto.parse(proto.KeyValue, c.row).value)
-                for c in reversed(changes)
-            ]
-            yield KeyHistory(each.ended, versions)
 
     def iter_backwards(
         self,

@@ -13,12 +13,13 @@ from typing import TYPE_CHECKING, NamedTuple
 import errors
 from backup.admin.undelete import kubernetes
 from errors import BackupError
+from etcd import proto
 from etcd.client import bulk
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-    from backup.pitr.history import KeyHistory
+    from backup.pitr.history import SegmentChanges
     from etcd.client.api import Client
     from etcd.client.responses import KeyValue
 
@@ -96,7 +97,7 @@ def _find_start(client: Client, entry: KeyValue, present: int, absent: int) -> i
     return rewound.began if rewound else 0
 
 
-def find_in_archive(segments: Iterable[KeyHistory]) -> int:
+def find_in_archive(segments: Iterable[SegmentChanges]) -> int:
     """Return the revision at which a key's latest deletion began, or 0 if it is not found.
 
     `segments` is the key's history, newest first.
@@ -105,18 +106,19 @@ def find_in_archive(segments: Iterable[KeyHistory]) -> int:
         BackupError: the object is encrypted.
     """
     began = requested = 0
-    for segment in segments:
+    for segment, changes in segments:
         if segment.ended < requested - _CLOCK_SKEW:
             # This segment ended before the deletion was requested, so stop. Reading on to the
             # object's previous version could mean reading months of the archive.
             break
-        for revision, value in segment.versions:
+        for change in reversed(changes):
             if began:
-                _check_readable(value or b"")
-                if not (requested := kubernetes.deleted_at(value or b"")):
+                value = proto.parse(proto.KeyValue, change.row).value
+                _check_readable(value)
+                if not (requested := kubernetes.deleted_at(value)):
                     return began
-            if began or value is None:
-                began = revision
+            if began or change.deleted:
+                began = change.revision
     return began
 
 

@@ -135,16 +135,11 @@ class ClusterHistory:
 
     def _find_in_archive(self, key: bytes) -> int:
         try:
-            backups = self.open_backups()
-            backups.require_remote()
+            self.open_backups().require_remote()
         except BackupError:
             return 0
-        newest = self._client.revision()
-        self._await_archive(backups, lambda segment: segment.last >= newest)
-        with restore_target.open_history(backups) as history:
-            return deletion.find_in_archive(
-                history.iter_key_history(key, time.time() - _SEARCH_PERIOD)
-            )
+        with self.read_archive(self._client.revision(), key.__eq__) as segments:
+            return deletion.find_in_archive(segments)
 
     def _await_archive(self, backups: Operations, is_enough: Callable[[Segment], bool]) -> None:
         """Wait until the archive has a segment that `is_enough` accepts.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import types
 
 import hypothesis
 import pytest
@@ -11,8 +12,9 @@ from hypothesis import strategies as st
 from backup.admin.undelete import deletion, kubernetes, ordering
 from backup.admin.undelete.ordering import StoredObject
 from backup.admin.undelete.selection import Selection, is_lock
-from backup.pitr.history import KeyHistory
+from backup.pitr.history import SegmentChanges
 from errors import BackupError
+from etcd.changelog.events import KeyChange
 from etcd.protowire import bytes_field, int_field
 
 DELETED_AT = 1797620400  # 2026-12-18T19:00:00Z
@@ -157,6 +159,15 @@ def test_objects_that_own_each_other_can_still_be_ordered():
     assert [name for name, _ in order] == ["a", "b", "ns"]
 
 
+def segment(ended, versions):
+    """Return a segment with these revisions and values of one key, given newest first."""
+    changes = [
+        KeyChange(revision, value is None, b"k", bytes_field(5, value or b""))
+        for revision, value in reversed(versions)
+    ]
+    return SegmentChanges(types.SimpleNamespace(ended=ended), changes)
+
+
 @pytest.mark.parametrize(
     ("versions", "began"),
     [
@@ -167,14 +178,14 @@ def test_objects_that_own_each_other_can_still_be_ordered():
     ],
 )
 def test_archive_search_finds_start_of_deletion(versions, began):
-    assert deletion.find_in_archive(KeyHistory(DELETED_AT, [each]) for each in versions) == began
+    assert deletion.find_in_archive(segment(DELETED_AT, [each]) for each in versions) == began
 
 
 def test_archive_search_stops_at_segments_older_than_the_deletion_request():
     segments = iter(
         [
-            KeyHistory(DELETED_AT, [(9, None), (8, TERMINATING)]),
-            *[KeyHistory(DELETED_AT - 3600, [])] * 2,
+            segment(DELETED_AT, [(9, None), (8, TERMINATING)]),
+            *[segment(DELETED_AT - 3600, [])] * 2,
         ]
     )
     assert deletion.find_in_archive(segments) == 8 and list(segments)
