@@ -61,14 +61,6 @@ def rename(source: pathlib.Path, target: pathlib.Path) -> None:
         fsync(source.parent)
 
 
-def chown(path: pathlib.Path, owner: str | None) -> None:
-    """Change the owner of a path. Do nothing if `owner` is None or this process is not root.
-
-    A symlink is not followed. The parent directory must belong to root.
-    """
-    os.chown(path, *owner_ids(owner), follow_symlinks=False)
-
-
 def owner_ids(owner: str | None) -> tuple[int, int]:
     """Return a user's UID and GID for `os.chown`.
 
@@ -94,8 +86,8 @@ def write(path: pathlib.Path, content: str | bytes, mode: int = 0o644) -> bool:
         with os.fdopen(descriptor, "wb") as file:
             file.write(data)
             file.flush()
-            os.fsync(descriptor)
             os.fchmod(descriptor, mode)
+            os.fsync(descriptor)
         rename(temporary, path)
     except BaseException as error:
         temporary.unlink(missing_ok=True)
@@ -125,17 +117,14 @@ def open_file(path: pathlib.Path | str, dir_fd: int | None = None) -> Generator[
     Raises:
         OSError: the path is missing or is not a regular file.
     """
-    flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK
-    descriptor = os.open(path, flags, dir_fd=dir_fd)
+    descriptor = regular_file_opener(path, os.O_RDONLY | os.O_NOFOLLOW, dir_fd)
     try:
-        if not stat.S_ISREG(os.fstat(descriptor).st_mode):
-            raise OSError(errno.EINVAL, "not a regular file", str(path))
         yield descriptor
     finally:
         os.close(descriptor)
 
 
-def regular_file_opener(path: str, flags: int) -> int:
+def regular_file_opener(path: pathlib.Path | str, flags: int, dir_fd: int | None = None) -> int:
     """Open only a regular file. Pass this function as the `opener` argument of `open`.
 
     Reading a pipe could block, and reading a device might never end.
@@ -143,10 +132,10 @@ def regular_file_opener(path: str, flags: int) -> int:
     Raises:
         OSError: the path is missing or is not a regular file.
     """
-    descriptor = os.open(path, flags | os.O_NONBLOCK)
+    descriptor = os.open(path, flags | os.O_NONBLOCK, dir_fd=dir_fd)
     if not stat.S_ISREG(os.fstat(descriptor).st_mode):
         os.close(descriptor)
-        raise OSError(errno.EINVAL, "not a regular file", path)
+        raise OSError(errno.EINVAL, "not a regular file", str(path))
     return descriptor
 
 
@@ -344,16 +333,6 @@ def chown_tree(root: pathlib.Path | str, owner: str | None, dir_fd: int | None =
 
     with open_directory(root, dir_fd) as descriptor:
         _visit(descriptor, chown_and_flush)
-
-
-def chown_file(name: str, owner: str | None, dir_fd: int) -> None:
-    """Change the owner of a regular file in an open directory.
-
-    Raises:
-        OSError: the name is missing or is not a regular file.
-    """
-    with open_file(name, dir_fd) as descriptor:
-        os.fchown(descriptor, *owner_ids(owner))
 
 
 def copy_tree(

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import os
 import pathlib
-import select
 import socket
 import subprocess
 import sys
@@ -34,21 +33,15 @@ def measure_syncs(folder: pathlib.Path, seconds: float) -> tuple[list[float], st
         return [], f"only {free >> 20} MiB are free. Free up space, or grow the volume"
     command = processes.python("machine.latency", str(folder), str(seconds))
     child = processes.start(command, stdout=processes.PIPE)
-    assert child.stdout is not None  # noqa: S101 - for the type checker
-    until = time.monotonic() + seconds + HANG_TIMEOUT
-    output = b""
-    problem = ""
-    with child.stdout as pipe:
-        while select.select([pipe], [], [], max(until - time.monotonic(), 0))[0]:
-            if not (block := os.read(pipe.fileno(), 1 << 16)):
-                problem = "the measurement failed" if child.wait() else ""
-                break
-            output += block
-        else:
-            child.kill()
-            with contextlib.suppress(subprocess.TimeoutExpired):
-                child.wait(1)
-            problem = f"a write did not finish within {HANG_TIMEOUT:.0f} s. Replace the disk"
+    try:
+        output, _ = child.communicate(timeout=seconds + HANG_TIMEOUT)
+        problem = "the measurement failed" if child.returncode else ""
+    except subprocess.TimeoutExpired as late:
+        child.kill()
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            child.communicate(timeout=1)
+        output = late.output or b""
+        problem = f"a write did not finish within {HANG_TIMEOUT:.0f} s. Replace the disk"
     times, _, error = output.decode(errors="replace").partition("!")
     return [float(line) for line in times.split()], error.strip() or problem
 

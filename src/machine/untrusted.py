@@ -37,9 +37,7 @@ def json_value(text: str | bytes, limit: int = MAX_BYTES, depth: int = MAX_DEPTH
         text = text.decode(errors="replace")
     _check_depth(text, depth)
     try:
-        return json.loads(
-            text, parse_constant=_reject_constant, parse_int=_int, parse_float=_float
-        )
+        return json.loads(text, parse_constant=_float, parse_int=_int, parse_float=_float)
     except InputError:
         raise
     except (ValueError, RecursionError) as error:
@@ -105,10 +103,6 @@ def _check_depth(text: str, depth: int) -> None:
             level -= 1
 
 
-def _reject_constant(name: str) -> float:
-    raise InputError(f"{name} is not a finite number")
-
-
 def _int(digits: str) -> int:
     if len(digits.lstrip("-")) > _MAX_DIGITS:
         raise InputError("it has a number that is too large")
@@ -117,6 +111,6 @@ def _int(digits: str) -> int:
 
 def _float(digits: str) -> float:
     number = float(digits)
-    if math.isinf(number):
-        raise InputError("it has a number that is too large")
+    if not math.isfinite(number):
+        raise InputError("it has a value that is too large, or not a finite number")
     return number

@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-import concurrent.futures
 import contextlib
 import ctypes
 import os
-import threading
 from typing import TYPE_CHECKING
+
+import background
 
 if TYPE_CHECKING:
     import pathlib
-    from collections.abc import Generator
 
 _INTERVAL = 0.1  # seconds
 
@@ -27,8 +26,7 @@ def flush(directory: pathlib.Path | str) -> None:
         os.close(descriptor)
 
 
-@contextlib.contextmanager
-def flush_steadily(directory: pathlib.Path) -> Generator[None]:
+def flush_steadily(directory: pathlib.Path) -> contextlib.AbstractContextManager[None]:
     """Flush a directory's file system at short intervals during the block.
 
     Linux otherwise collects gigabytes of writes and sends them to the disk at once, and etcd's
@@ -37,17 +35,9 @@ def flush_steadily(directory: pathlib.Path) -> Generator[None]:
 
     This does not slow the writer, so a writer that can outrun the disk must limit its own rate.
     """
-    done = threading.Event()
 
-    def repeat() -> None:
-        while not done.wait(_INTERVAL):
-            with contextlib.suppress(OSError):
-                flush(directory)
+    def try_flush() -> None:
+        with contextlib.suppress(OSError):
+            flush(directory)
 
-    with concurrent.futures.ThreadPoolExecutor(1) as pool:
-        flushing = pool.submit(repeat)
-        try:
-            yield
-        finally:
-            done.set()
-            flushing.result()
+    return background.repeating("flush", try_flush, _INTERVAL)

@@ -99,7 +99,8 @@ def save_snapshot(
                 )
             with _private_dir(parent_fd) as own:
                 info = _take_verified(client, files.descriptor_path(own) / name, directory / name)
-                files.chown_file(name, saved_files.home_owner(parent_fd), own)
+                with files.open_file(name, own) as saved:
+                    os.fchown(saved, *files.owner_ids(saved_files.home_owner(parent_fd)))
                 kept = _reserve_name(name, parent_fd)
                 os.rename(name, kept, src_dir_fd=own, dst_dir_fd=parent_fd)
             os.fsync(parent_fd)

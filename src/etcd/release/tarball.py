@@ -10,8 +10,6 @@ import hashlib
 import io
 import os
 import pathlib
-import re
-import subprocess
 import tarfile
 import zlib
 from typing import IO, cast
@@ -19,15 +17,13 @@ from typing import IO, cast
 import errors
 from cluster.model import versions
 from etcd.server import service
-from machine import files, processes
+from machine import files
 
 PROGRAMS = ("etcd", "etcdctl", "etcdutl")
 _REQUIRED = ("etcd", "etcdctl")
 _ETCDUTL_SINCE = (3, 6)  # from this version, etcdctl cannot restore or inspect snapshots
 _SUMS = "SHA256SUMS"
 _LARGEST_SUMS = 64 << 10  # bytes
-_VERSION_TIMEOUT = 30.0  # seconds for a binary to print its version
-_VERSION_ARGUMENT = {"etcd": "--version", "etcdctl": "version", "etcdutl": "version"}
 _ARCHITECTURES = {
     3: "386", 21: "ppc64le", 22: "s390x", 40: "arm", 62: "amd64", 183: "arm64", 243: "riscv64",
 }  # fmt: skip
@@ -154,18 +150,10 @@ def _elf_machine(path: pathlib.Path) -> int:
 
 def _version(path: pathlib.Path) -> tuple[int, int, int]:
     try:
-        command = [str(path), _VERSION_ARGUMENT[path.name]]
-        done = processes.run(command, _VERSION_TIMEOUT, environment=service.environment())
-        output = done.stdout if done.returncode == 0 else ""
-    except (OSError, subprocess.SubprocessError):
-        output = ""
-    number = r"(\d{1,9})"
-    match = re.search(
-        rf"^{path.name} version: {number}\.{number}\.{number}", output, re.I | re.MULTILINE
-    )
-    if match is None:
-        raise errors.InstallError(f"its {path.name} binary does not run on this machine")
-    return int(match[1]), int(match[2]), int(match[3])
+        return service.version(path)
+    except errors.ToolError as error:
+        message = f"its {path.name} binary does not run on this machine"
+        raise errors.InstallError(message) from error
 
 
 def _read_sums(reader: IO[bytes], size: int) -> dict[str, str]:

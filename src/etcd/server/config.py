@@ -14,6 +14,7 @@ import msgspec
 from msgspec import structs
 
 import errors
+from cluster.model import versions
 from machine import files
 from tls import pem_files
 from values import extra_settings
@@ -166,11 +167,9 @@ def unsupported_reason(config: EtcdConfig) -> str:
     first = TLS_1_3_FROM.get(version[:2], TLS_1_3_FROM[3, 5])
     if config.tls_min_version == TLS_1_2 or version >= first:
         return ""
-    here = ".".join(map(str, version))
-    needed = ".".join(map(str, first))
     return (
-        f"a minimum TLS version of {config.tls_min_version} needs etcd {needed} or later, but "
-        f"this unit has etcd {here}"
+        f"a minimum TLS version of {config.tls_min_version} needs etcd {versions.dotted(first)} "
+        f"or later, but this unit has etcd {versions.dotted(version)}"
     )
 
 

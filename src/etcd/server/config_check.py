@@ -8,6 +8,7 @@ separately, because clients must never reach a test member there.
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
 import pathlib
 import re
@@ -26,7 +27,6 @@ from msgspec import structs
 import errors
 from etcd.server import config as etcd_config
 from etcd.server import exit_reason, service, temporary
-from etcd.server.bind_check import NO_ADDRESS
 from etcd.server.config import InitialClusterState
 from etcd.server.exit_reason import FailureKind
 from machine import files, processes
@@ -35,12 +35,13 @@ if TYPE_CHECKING:
     from collections.abc import Generator, Iterable, Sequence
 
 READY_TIMEOUT = 60.0  # seconds; a busy machine can be slow to start etcd
-_BIND_TIMEOUT = 20.0  # seconds
 _POLL = 0.1  # seconds
 _MAX_LOG_BYTES = 1 << 20  # bytes
 _REQUIRED_BYTES = 256 << 20  # bytes; etcd preallocates two WAL files
 _MAX_ELECTION_MS = 1000  # keeps the test short: a lone member waits this long to become leader
 _SENDER = struct.Struct("3i")  # unix(7): process, user, group
+_FIRST_UNPRIVILEGED_PORT = pathlib.Path("/proc/sys/net/ipv4/ip_unprivileged_port_start")
+_NO_ADDRESS = "is not an address of this machine"
 _SYSTEMD = pathlib.Path("/run/systemd/system")
 _SKIPPED_DIRECTIVES = (
     "Exec",
@@ -82,27 +83,36 @@ def find_problem(config: etcd_config.EtcdConfig, folder: pathlib.Path) -> str:
 
 
 def _bind_problem(urls: Iterable[str]) -> str:
-    """Return why an unprivileged user cannot listen on one of these URLs, or "".
+    """Return why etcd cannot listen on one of these URLs, or "".
 
     URLs that the running etcd already listens on are skipped.
     """
-    addresses: list[str] = []
     for url in sorted(set(urls) - etcd_config.listening_urls()):
         parts = urllib.parse.urlsplit(url)
-        addresses += [parts.hostname or "", str(parts.port)]
-    if not addresses:
-        return ""
+        problem = bind_error(parts.hostname or "", parts.port or 0)
+        if problem.endswith(_NO_ADDRESS):
+            raise errors.DataError(f"{problem}. etcd's previous configuration stays in use")
+        if problem:
+            return problem
+    return ""
+
+
+def bind_error(host: str, port: int) -> str:
+    """Return why etcd, which has no privileges, cannot listen on the address, or "" if it can."""
+    if port < int(files.read_or_empty(_FIRST_UNPRIVILEGED_PORT) or 1024):
+        return f"etcd may not listen on port {port}, which is a privileged port"
     try:
-        command = processes.python("etcd.server.bind_check", *addresses)
-        process = processes.run(command, _BIND_TIMEOUT, unprivileged=True)
-    except (OSError, subprocess.TimeoutExpired) as error:
-        raise errors.ToolError(f"Cannot check whether etcd's ports are free: {error}") from error
-    if process.returncode:
-        raise errors.ToolError("Cannot check whether etcd's ports are free")
-    problem = process.stdout.strip()
-    if problem.endswith(NO_ADDRESS):
-        raise errors.DataError(f"{problem}. etcd's previous configuration stays in use")
-    return problem
+        with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as probe:
+            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            probe.bind((host, port))
+            probe.listen()
+    except OSError as error:
+        messages = {
+            errno.EADDRINUSE: f"another program listens on port {port} of {host}",
+            errno.EADDRNOTAVAIL: f"{host} {_NO_ADDRESS}",
+        }
+        return messages.get(error.errno or 0, f"cannot listen on port {port} of {host}")
+    return ""
 
 
 def _test_start(config: etcd_config.EtcdConfig, folder: pathlib.Path) -> str:
@@ -120,7 +130,7 @@ def _test_start(config: etcd_config.EtcdConfig, folder: pathlib.Path) -> str:
         (folder / "log").open("w+b") as log,
     ):
         if by_systemd:
-            files.chown(folder, service.USER)
+            os.chown(folder, *files.owner_ids(service.USER), follow_symlinks=False)
             command = [*_systemd_run_prefix(name, folder), *command]
         process = processes.start(command, stdout=log.fileno(), stderr=processes.STDOUT)
         try:
@@ -174,7 +184,7 @@ def _systemd_run_prefix(name: str, folder: pathlib.Path) -> list[str]:
         if "=" in line and not line.startswith(("#", *_SKIPPED_DIRECTIVES))
     ]
     # systemd owns the process, so without a time limit it would outlive a killed hook.
-    time_limit = f"RuntimeMaxSec={READY_TIMEOUT + _BIND_TIMEOUT:.0f}"
+    time_limit = f"RuntimeMaxSec={READY_TIMEOUT + 20:.0f}"
     limits += [f"ReadWritePaths={folder}", "TimeoutStopSec=10", time_limit]
     return [
         *("systemd-run", "--quiet", "--collect", "--wait", "--pipe", f"--unit={name}"),

@@ -133,14 +133,7 @@ def render_start_script() -> str:
 
 def environment() -> dict[str, str]:
     """Return the variables that etcd needs on this architecture, even for `--version`."""
-    architectures = {
-        "aarch64": "arm64",
-        "ppc64le": "ppc64le",
-        "riscv64": "riscv64",
-        "s390x": "s390x",
-    }
-    name = architectures.get(os.uname().machine, "")
-    return {"ETCD_UNSUPPORTED_ARCH": name} if name else {}
+    return {"ETCD_UNSUPPORTED_ARCH": "arm64"} if os.uname().machine == "aarch64" else {}
 
 
 def configured_data_root() -> pathlib.Path | None:
@@ -292,14 +285,17 @@ def version(program: pathlib.Path | None = None) -> tuple[int, int, int]:
         details = path.stat()
     except OSError as error:
         raise errors.ToolError(f"{path} cannot be run: {error.strerror}") from error
-    return _version(str(path), details.st_mtime_ns, details.st_size)
+    return _version(path, details.st_mtime_ns, details.st_size)
 
 
 @functools.lru_cache(maxsize=8)
-def _version(path: str, changed_ns: int, size: int) -> tuple[int, int, int]:
+def _version(path: pathlib.Path, changed_ns: int, size: int) -> tuple[int, int, int]:
     del changed_ns, size  # only part of the cache key, so that a replaced binary is run again
-    completed = processes.run_tool([path, "--version"], environment=environment())
-    match = re.search(r"etcd Version: (\d{1,9})\.(\d{1,9})\.(\d{1,9})", completed.stdout)
+    name = path.name if path.name in ("etcdctl", "etcdutl") else "etcd"
+    command = [str(path), "--version" if name == "etcd" else "version"]
+    completed = processes.run_tool(command, environment=environment())
+    pattern = rf"(?im)^{name} version: (\d{{1,9}})\.(\d{{1,9}})\.(\d{{1,9}})"
+    match = re.search(pattern, completed.stdout)
     if completed.returncode or not match:
         raise errors.ToolError(
             f"{path} did not print its version", completed.stdout + completed.stderr

@@ -11,8 +11,8 @@ import errors
 from cluster.model.view import Service
 from etcd.datadir import inspection
 from etcd.release import install
-from etcd.server import bind_check, config_check, known_settings, service
 from etcd.server import config as etcd_config
+from etcd.server import config_check, known_settings, service
 from etcd.server.config import InitialClusterState
 from machine import files, state_file
 from machine.state_file import StateFile
@@ -119,7 +119,7 @@ class EtcdConfigurator:
             return (new,)
         old = etcd_config.url(host, port)
         running = service.state() is Service.RUNNING and old in etcd_config.listening_urls()
-        return (new, old) if running or not bind_check.bind_error(host, port) else (new,)
+        return (new, old) if running or not config_check.bind_error(host, port) else (new,)
 
     def _build(
         self,

@@ -66,6 +66,12 @@ def test_check_rejects_port_used_by_another_program_but_not_by_etcd(config, tmp_
         assert config_check.find_problem(changed, tmp_path / "trial") == ""
 
 
+def test_privileged_port_is_rejected_although_root_could_bind_it(tmp_path, monkeypatch):
+    (tmp_path / "first").write_text("1024\n")
+    monkeypatch.setattr(config_check, "_FIRST_UNPRIVILEGED_PORT", tmp_path / "first")
+    assert "privileged port" in config_check.bind_error("127.0.0.1", 1023)
+
+
 def test_address_of_another_machine_is_not_reported_as_invalid_option(config, tmp_path):
     elsewhere = etcd_config.url("203.0.113.7", 2379)
     changed = replace(config, listen_peer_urls=(elsewhere,))

@@ -22,12 +22,9 @@ echo "etcd Version: 3.4.37"
 
 
 @pytest.mark.parametrize("read_version", [service.version, tarball._version])
-@pytest.mark.parametrize(("machine", "architecture"), [("aarch64", "arm64"), ("s390x", "s390x")])
-def test_version_check_sets_unsupported_arch(
-    tmp_path, monkeypatch, read_version, machine, architecture
-):
-    monkeypatch.setattr(os, "uname", lambda: types.SimpleNamespace(machine=machine))
+def test_version_check_sets_unsupported_arch(tmp_path, monkeypatch, read_version):
+    monkeypatch.setattr(os, "uname", lambda: types.SimpleNamespace(machine="aarch64"))
     program = tmp_path / "etcd"
-    program.write_text(ETCD.format(architecture=architecture))
+    program.write_text(ETCD.format(architecture="arm64"))
     program.chmod(0o755)
     assert read_version(program) == (3, 4, 37)
