@@ -24,6 +24,7 @@ from typing import TYPE_CHECKING
 import msgspec
 from msgspec import structs
 
+from backup import schedule
 from backup.catalog import manifest
 from backup.catalog.listing import Listing
 from backup.catalog.owner import EarlierCluster, FolderOwner, Move, RetentionOptions
@@ -192,7 +193,10 @@ def gone_at(listing: Listing) -> float:
         newest, previous = map(listing.time_of, listing.manifests[:2])
         period = min(abs(newest - previous), _MAX_INTERVAL)
     backup = listing.newest.duration if listing.newest else 0.0  # a backup delays the heartbeat
-    return min(listing.last_written + 2 * (period + backup) + _MARGIN, manifest.MAX_TIMESTAMP)
+    wrote_at = listing.last_written
+    if wrote_at > listing.listed_at + schedule.MAX_CLOCK_SKEW:  # The owner's clock may be fast.
+        wrote_at = min(wrote_at, listing.store_time or wrote_at)
+    return min(wrote_at + 2 * (period + backup) + _MARGIN, manifest.MAX_TIMESTAMP)
 
 
 def _is_gone(listing: Listing) -> bool:

@@ -77,10 +77,11 @@ def _list_folders(remote: Remote) -> list[str]:
 def _read_activity(remote: Remote, folder: str) -> SuccessorActivity:
     backups = Catalog(remote, folder).read()
     # Count every object, because a copy has no heartbeat, and some stores never overwrite one.
-    times = [float(backups.last_written)]
+    times = [0.0]
     remote.scan(folder, lambda entry: times.append(entry.modified))
     period = backups.heartbeat.period
-    last = owner.Heartbeat(max(times), period or write_access.HEARTBEAT)
-    gone_at = write_access.gone_at(structs.replace(backups, heartbeat=last))
+    wrote_at = max(float(backups.last_written), *times)
+    last = owner.Heartbeat(wrote_at, period or write_access.HEARTBEAT)
+    gone_at = write_access.gone_at(structs.replace(backups, heartbeat=last, store_time=max(times)))
     order = documents.parse_unverified_order(documents.download_order(remote, folder))
     return SuccessorActivity(last.at, gone_at, regular=bool(period), replaced_by=order)
