@@ -44,6 +44,7 @@ class ArchiverSupervisor:
         self._status = archiver_status.FILE.at(status)
         self._process: ArchiverProcess | None = None
         self._config: keeper_files.Config | None = None  # that of the running archiver
+        self._base_revision = 0  # the revision after which that archiver looks for gaps
         self._task = background.Task("archiver")
         self._started_at = 0.0  # the monotonic time at which the current process started
         self._wanted_since = 0.0  # the Unix time since which this unit should have been archiving
@@ -61,8 +62,12 @@ class ArchiverSupervisor:
         """Start, restart or stop the archiver. Return whether it was started.
 
         The archiver can continue from `base`. None stops it.
+
+        An archiver knows of no gap before the base that it started from. So it is restarted if the
+        base goes back, as when the newest backup is deleted or is found to be damaged.
         """
-        if self._process and self._process.is_replaced:  # The archiver did not exit by a fault.
+        went_back = base is not None and base.revision < self._base_revision
+        if self._process and (self._process.is_replaced or went_back):  # Neither is a fault.
             self.close()
         wanted = config if base and config.archive_interval else None
         ended = self._process is not None and self._process.has_exited
@@ -81,6 +86,7 @@ class ArchiverSupervisor:
         self._process = self._etcd.start_archiver(wanted, base, self._status.path)
         self._started_at = self._clock.monotonic()
         self._config = config
+        self._base_revision = base.revision
         log.info("Started the archiver on this unit")
         return True
 

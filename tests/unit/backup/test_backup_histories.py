@@ -73,3 +73,9 @@ def test_retention_counts_a_cluster_together_after_it_takes_its_folder_back():
     with seams.installed() as root:
         script = ("toggle_remote", "wait_hours", "twin", "set_retention", "twin", "replace_units")
         assert history.play(root, 38153, (*script, "restart", "wait_hours")) == ""
+
+
+def test_archive_that_began_after_a_tied_backup_is_joined_to_a_backup():
+    with seams.installed() as root:
+        script = ("wait", "resume", "restore_slowly", "damage", "damage", "wait")
+        assert history.play(root, 40031, script) == ""

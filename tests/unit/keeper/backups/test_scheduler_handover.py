@@ -13,6 +13,7 @@ from backup.admin import current_status
 from backup.pitr.archive import Segment
 from backup.remote.error_map import Kind, RemoteError
 from backup.verify import VerificationError
+from keeper import host
 from machine import processes
 from support import memory_store
 from support.any_record import replace
@@ -77,6 +78,28 @@ def test_archiver_gets_one_extra_backup(unit, request_):
     (unit.folder / archiver_status.FILE.path.name).write_text(status.to_json())
     unit.advance(600)
     assert [each.revision for each in unit.backups] == [100, 10]
+
+
+def test_archiver_restarts_only_if_its_base_goes_back(unit, monkeypatch):
+    bases = []
+
+    def start(_config, base, _status):
+        bases.append(base.revision)
+        return types.SimpleNamespace(has_exited=False, is_replaced=False, stop=lambda: None)
+
+    monkeypatch.setattr(host, "ArchiverProcess", start)
+    memory_store.add(unit.store, 0.002, 10)
+    deleted = [memory_store.add(unit.store, 0.001, 50)]
+    unit.reconfigure(archive_interval=10.0, retention="")
+    unit.advance(300)
+    deleted.append(memory_store.add(unit.store, 0.0, 90))
+    unit.advance(300)
+    assert bases == [50]
+    for each in deleted:
+        memory_store.folder(unit.store).delete(each)
+    unit.advance(300)
+    unit.advance(300)
+    assert bases == [50, 10]
 
 
 def test_status_is_written_before_hook_is_triggered(unit):
