@@ -11,7 +11,7 @@ import ops
 
 from cluster.analysis.routing import Pool
 from relations import fields, liveness
-from values import addresses
+from values import addresses, sans
 from values.invalid import InvalidValueError
 
 if TYPE_CHECKING:
@@ -87,7 +87,7 @@ class Haproxy:
             if binding := self._charm.model.get_binding("db"):
                 hosts = [str(binding.network.ingress_address), str(binding.network.bind_address)]
         hosts.append(bag.get("ingress-address", ""))  # Juju writes this key.
-        if address := next(filter(addresses.is_ip, hosts), None):
+        if address := next(filter(sans.is_ip, hosts), None):
             self.publish_address(address)
 
     def publish_address(self, address: str) -> None:
@@ -119,7 +119,7 @@ def _parse_endpoint(entry: str, default_port: int) -> str:
     haproxy writes IPv6 addresses without brackets, so the brackets are added here.
     """
     host, _, port = entry.rpartition(":")
-    if ":" in host and addresses.is_ip(host):
+    if ":" in host and sans.is_ip(host):
         entry = f"[{host}]:{port}"
     return addresses.parse_entry(entry.removeprefix("tcp://"), default_port)
 

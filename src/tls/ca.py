@@ -260,9 +260,8 @@ class CA(records.Redacted, frozen=True):
     def create(cls, common_name: str, days: int = CA_DAYS) -> CA:
         """Create a self-signed CA that is valid for `days`."""
         from cryptography import x509
-        from cryptography.hazmat.primitives.asymmetric import ec
 
-        key = ec.generate_private_key(ec.SECP256R1())
+        key = new_key(KeyType.EC)
         name = subject(common_name)
         now = _now()
         extensions = [

@@ -228,7 +228,8 @@ def parse(cert: bytes, ca: bytes) -> Facts:
     roots = load_all(ca, "the CA certificate")
     leaf = chain[0]
     above = _issuers_of(chain, roots)
-    verified = [*above, *_issuers_above(above[-1], roots)]
+    # If the trusted CA is an intermediate CA, many clients also verify the CAs above it.
+    verified = above if is_root(above[-1]) else [*above, *find_issuers(above[-1], roots)]
     first = min(verified, key=lambda each: each.not_valid_after_utc)
     with parse_errors("the certificate"):
         sans, uris = alternative_names(leaf)
@@ -285,17 +286,19 @@ def check_pair(
         raise CertificateError(f"the certificate does not cover {', '.join(missing)}")
     if not key_matches(leaf, key):
         raise CertificateError("the private key does not belong to the certificate")
-    if facts.not_after <= now:
-        days = plurals.count(round(-facts.days_left(now)), "day")
-        raise CertificateError(f"the certificate expired {days} ago")
-    if facts.not_before > now + DAY:
-        days = plurals.count(round((facts.not_before - now) / DAY), "day")
-        raise CertificateError(
-            f"the certificate is not valid for another {days} (check the clocks)"
-        )
+    check_dates("the certificate", leaf, now)
     if not allows_usage(leaf, server=True):
         raise CertificateError("the certificate's extended key usage does not allow a server")
     return facts
+
+
+def check_dates(what: str, cert: x509.Certificate, now: float) -> None:
+    """Raise CertificateError if a certificate has expired, or is not valid for over a day yet."""
+    if (late := now - cert.not_valid_after_utc.timestamp()) >= 0:
+        raise CertificateError(f"{what} expired {plurals.count(round(late / DAY), 'day')} ago")
+    if (early := cert.not_valid_before_utc.timestamp() - now) > DAY:
+        days = plurals.count(round(early / DAY), "day")
+        raise CertificateError(f"{what} is not valid for another {days} (check the clocks)")
 
 
 def validity(cert: bytes) -> tuple[float, float]:
@@ -388,19 +391,24 @@ def _issuers_of(
     raise CertificateError("the certificate is not signed by the CA that came with it")
 
 
-def _issuers_above(at: x509.Certificate, roots: list[x509.Certificate]) -> list[x509.Certificate]:
-    """Return the chain of CAs in `roots` that leads from the trusted CA `at` towards its root.
+def find_issuers(at: x509.Certificate, others: list[x509.Certificate]) -> list[x509.Certificate]:
+    """Return a certificate's issuers among `others` in order, as far as a root.
 
-    If `at` is an intermediate CA, many clients also verify the CAs above it.
+    If several certificates fit as the next issuer, prefer a root, and then the latest expiry.
     """
     found: list[x509.Certificate] = []
-    while len(found) < _MAX_CHAIN_LENGTH and not is_issued_by(at, at):
-        signers = [each for each in roots if each not in found and is_issued_by(at, each)]
+    while len(found) < _MAX_CHAIN_LENGTH and not (found and is_root(at)):
+        signers = [each for each in others if each not in found and is_issued_by(at, each)]
         if not signers:
             break
-        at = max(signers, key=lambda each: each.not_valid_after_utc)
+        at = max(signers, key=lambda each: (is_root(each), each.not_valid_after_utc))
         found.append(at)
     return found
+
+
+def is_root(cert: x509.Certificate) -> bool:
+    """Return whether a certificate is self-signed."""
+    return cert.subject == cert.issuer and is_issued_by(cert, cert)
 
 
 def is_issued_by(cert: x509.Certificate, authority: x509.Certificate) -> bool:

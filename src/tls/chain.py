@@ -8,17 +8,10 @@ client that trusts the root can then verify the server, even after an intermedia
 from __future__ import annotations
 
 import functools
-from typing import TYPE_CHECKING
 
 import msgspec
 
 from tls import certificate
-from values import plurals
-
-if TYPE_CHECKING:
-    from cryptography import x509
-
-_MAX_ISSUERS = 8  # CAs above one certificate
 
 
 class Chain(msgspec.Struct, frozen=True, dict=True):
@@ -61,12 +54,12 @@ def build(cert: bytes, authorities: bytes) -> Chain:
             strict=True,
         )
     )
-    issuers = _find_issuers(leaf, [*attached, *others])
+    issuers = certificate.find_issuers(leaf, [*attached, *others])
     if not issuers:
         raise certificate.CertificateError(
             "the certificate is not signed by the CA that came with it"
         )
-    intermediates = [each for each in issuers if not _is_root(each)]
+    intermediates = [each for each in issuers if not certificate.is_root(each)]
     presented = b"".join(texts[each] for each in (leaf, *intermediates))
     return Chain(presented, b"".join(texts[each] for each in issuers))
 
@@ -86,43 +79,10 @@ def check(chain: Chain, now: float) -> None:
 
     for each in certificate.load_all(chain.issuers, "the CA certificate"):
         name = certificate.common_name_of(each.subject)
-        begins = each.not_valid_before_utc.timestamp()
-        ends = each.not_valid_after_utc.timestamp()
-        if ends <= now:
-            days = plurals.count(round((now - ends) / certificate.DAY), "day")
-            raise certificate.CertificateError(f"the CA '{name}' expired {days} ago")
-        if begins > now + certificate.DAY:
-            days = plurals.count(round((begins - now) / certificate.DAY), "day")
-            raise certificate.CertificateError(
-                f"the CA '{name}' is not valid for another {days} (check the clocks)"
-            )
+        certificate.check_dates(f"the CA '{name}'", each, now)
         try:
             is_ca = each.extensions.get_extension_for_class(x509.BasicConstraints).value.ca
         except x509.ExtensionNotFound:
             is_ca = each.version is x509.Version.v1
         if not is_ca:
             raise certificate.CertificateError(f"the issuer '{name}' is not a CA")
-
-
-def _find_issuers(
-    leaf: x509.Certificate, others: list[x509.Certificate]
-) -> list[x509.Certificate]:
-    """Return the leaf's issuers in order.
-
-    If several certificates fit as the next issuer, prefer a root, and then the latest expiry.
-    """
-    found: list[x509.Certificate] = []
-    at = leaf
-    while len(found) < _MAX_ISSUERS and not (found and _is_root(at)):
-        signers = [
-            each for each in others if each not in found and certificate.is_issued_by(at, each)
-        ]
-        if not signers:
-            break
-        at = max(signers, key=lambda each: (_is_root(each), each.not_valid_after_utc))
-        found.append(at)
-    return found
-
-
-def _is_root(cert: x509.Certificate) -> bool:
-    return cert.subject == cert.issuer and certificate.is_issued_by(cert, cert)

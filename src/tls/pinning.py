@@ -58,11 +58,10 @@ class Leaf(msgspec.Struct, frozen=True):
         is not a CA, it has expired, and its key is discarded.
         """
         from cryptography import x509
-        from cryptography.hazmat.primitives.asymmetric import ec
 
         if self.issuer.public_bytes() == self.subject:
             return self.pem
-        key = ec.generate_private_key(ec.SECP256R1())
+        key = ca.new_key(ca.KeyType.EC)
         past = datetime.datetime(2000, 1, 1, tzinfo=datetime.timezone.utc)
         name = self.issuer
         not_a_ca = [(x509.BasicConstraints(ca=False, path_length=None), True)]

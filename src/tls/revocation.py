@@ -35,7 +35,7 @@ def parse_unit_serials(text: str) -> dict[str, int]:
 
     Malformed entries are skipped.
     """
-    return _newest(_read(text[: _MAX_ENTRY_LENGTH * _MAX_PER_UNIT]), _MAX_PER_UNIT)
+    return _newest(parse_revoked_serials(text[: _MAX_ENTRY_LENGTH * _MAX_PER_UNIT]), _MAX_PER_UNIT)
 
 
 def parse_revoked_serials(text: str) -> dict[str, int]:
@@ -43,10 +43,6 @@ def parse_revoked_serials(text: str) -> dict[str, int]:
 
     Malformed entries are skipped.
     """
-    return _read(text)
-
-
-def _read(text: str) -> dict[str, int]:
     matches = filter(None, map(_ENTRY.fullmatch, text.split()))
     return {serial: int(match[2]) for match in matches if (serial := match[1].lstrip("0"))}
 

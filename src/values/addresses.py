@@ -56,21 +56,12 @@ def parse_entry(word: str, default_port: int) -> str:
     return f"https://[{host}]:{port}" if ":" in host else f"https://{host}:{port}"
 
 
-def is_ip(host: str) -> bool:
-    """Return whether the host is an IP address rather than a name."""
-    try:
-        ipaddress.ip_address(host)
-    except ValueError:
-        return False
-    return True
-
-
 def _is_ipv6(text: str) -> bool:
-    return ":" in text and is_ip(text)
+    return ":" in text and sans.is_ip(text)
 
 
 def _parse_host(host: str) -> str:
-    if not is_ip(host):
+    if not sans.is_ip(host):
         try:
             return sans.parse(f"DNS:{host}")[0]
         except InvalidValueError as error:

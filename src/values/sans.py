@@ -38,27 +38,28 @@ def expand(entry: str, unit: str, hostname: str) -> str:
     return entry.replace("{unit}", unit.replace("/", "-")).replace("{hostname}", hostname)
 
 
+def is_ip(host: str) -> bool:
+    """Return whether the host is an IP address rather than a name."""
+    try:
+        ipaddress.ip_address(host)
+    except ValueError:
+        return False
+    return True
+
+
 def _parse_entry(word: str) -> str:
     prefix = _TYPE.match(word)
     kind = prefix[1].lower() if prefix else ""
     value = word[prefix.end() :].strip("[]") if prefix else word
-    if kind != "dns" and _is_address(value):
+    # Reject an IPv6 zone, as in fe80::1%eth0. A certificate cannot hold it, so the certificate
+    # would never match the option, and every hook would issue a new one.
+    if kind != "dns" and is_ip(value) and "%" not in value:
         return value
     name = value.removesuffix(".")
     if kind != "ip" and _is_host_name(expand(name, "etcd/0", "machine-0")):
         return name.lower()
     expected = {"dns": "a host name", "ip": "an IP address", "": "a host name or an IP address"}
     raise InvalidValueError(f"{quote(word)} is not {expected[kind]}")
-
-
-def _is_address(text: str) -> bool:
-    try:
-        ipaddress.ip_address(text)
-    except ValueError:
-        return False
-    # Reject an IPv6 zone, as in fe80::1%eth0. A certificate cannot hold it, so the certificate
-    # would never match the option, and every hook would issue a new one.
-    return "%" not in text
 
 
 def _is_host_name(text: str) -> bool:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from values import addresses, sans
+from values import sans
 from values.invalid import InvalidValueError, quote
 
 if TYPE_CHECKING:
@@ -57,7 +57,7 @@ def parse_domain(text: str) -> str:
         InvalidValueError: it is not one domain.
     """
     names = sans.parse(text)
-    if len(names) > 1 or any(addresses.is_ip(name) or set(name) & set("*{") for name in names):
+    if len(names) > 1 or any(sans.is_ip(name) or set(name) & set("*{") for name in names):
         raise InvalidValueError(
             f"{quote(text)} is not a DNS domain. Give a single domain, such as example.com"
         )
@@ -102,7 +102,7 @@ def _zone(endpoints: Endpoints, domain: str) -> str:
         parts = urllib.parse.urlsplit(url)
         host = parts.hostname or ""
         target = f"{host}."
-        if addresses.is_ip(host):
+        if sans.is_ip(host):
             target = f"{name}{suffix}"
             hosts.append(f"{target} {_TTL} IN {'AAAA' if ':' in host else 'A'} {host}")
         services.append(f"{_SERVICE}{suffix} {_TTL} IN SRV 0 0 {parts.port} {target}")

@@ -26,61 +26,58 @@ OWNER_ONLY = 0o700
 """The mode of a directory that only root may enter."""
 
 
-def reclaim_all(folder: pathlib.Path, root: int, owner: str | None) -> bool:
-    """Make root the owner of `prepared/` or `kept/` and of the data directories in it.
-
-    Return whether anything changed.
-    """
+def reclaim_all(folder: pathlib.Path, root: int, owner: str | None) -> None:
+    """Make root the owner of `prepared/` or `kept/` and of the data directories in it."""
     details = lstat(folder.name, root)
     if details is None:
-        return False
+        return
     if not stat.S_ISDIR(details.st_mode):
-        return files.remove(folder)
+        files.remove(folder)
+        return
     with files.open_directory(folder.name, root) as descriptor:
         if not set_owner_and_mode(descriptor, OWNER_ONLY, owner):
-            return False
+            return
         for name in os.listdir(descriptor):
             entry = lstat(name, descriptor)
             if entry and stat.S_ISDIR(entry.st_mode):
                 reclaim(folder / name, descriptor, owner)
             elif not may_hold_data(folder / name):
                 files.remove(folder / name)
-    return True
 
 
-def reclaim_tree(folder: pathlib.Path, root: int) -> bool:
-    """Make a folder and its contents private to root again. Return whether anything changed.
+def reclaim_tree(folder: pathlib.Path, root: int) -> None:
+    """Make a folder and its contents private to root again.
 
     If another user has put a link or a special file there, the folder is not trusted, and is
     renamed out of the way.
     """
     details = lstat(folder.name, root)
     if details is None:
-        return False
+        return
     if not stat.S_ISDIR(details.st_mode):
-        return files.remove(folder)
+        files.remove(folder)
+        return
     try:
-        if foreign := not is_own_directory(details):
+        if not is_own_directory(details):
             files.chown_tree(folder.name, pwd.getpwuid(os.geteuid()).pw_name, root)
     except errors.DataError:
         files.rename(folder, folder.with_suffix(f".found-{details.st_ino}"))
-        return True
+        return
     with files.open_directory(folder.name, root) as descriptor:
-        return set_owner_and_mode(descriptor, OWNER_ONLY, None) or foreign
+        set_owner_and_mode(descriptor, OWNER_ONLY, None)
 
 
-def reclaim(path: pathlib.Path, parent: int, owner: str | None) -> bool:
+def reclaim(path: pathlib.Path, parent: int, owner: str | None) -> None:
     """Make root the owner of a data directory, except for its `etcd/` subdirectory.
 
-    Return whether anything changed. Each file is replaced by a new copy, because the previous
-    owner may still have the old file open. A file that is temporarily unreadable only gets a new
-    owner and is not removed. That file may be `stamp.json`, which records the cluster generation
-    that the data belongs to. Anything that `may_hold_data` stays too, because etcd's guides end
-    with a `chown -R`, which leads here.
+    Each file is replaced by a new copy, because the previous owner may still have the old file
+    open. A file that is temporarily unreadable only gets a new owner and is not removed. That file
+    may be `stamp.json`, which records the cluster generation that the data belongs to. Anything
+    that `may_hold_data` stays too, because etcd's guides end with a `chown -R`, which leads here.
     """
     with files.open_directory(path.name, parent) as descriptor:
         if not set_owner_and_mode(descriptor, GROUP_TRAVERSE, owner):
-            return False
+            return
         for name in os.listdir(descriptor):
             entry = lstat(name, descriptor)
             if name == inspection.ETCD_DIR and entry and stat.S_ISDIR(entry.st_mode):
@@ -105,7 +102,6 @@ def reclaim(path: pathlib.Path, parent: int, owner: str | None) -> bool:
             files.remove(replacement)
             files.write(replacement, text, 0o600)
             files.rename(replacement, path / name)
-    return True
 
 
 def may_hold_data(path: pathlib.Path) -> bool:

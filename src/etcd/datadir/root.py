@@ -80,21 +80,19 @@ class DataRoot:
         self.prepared_dir = path / "prepared"
         self.kept_dir = path / "kept"
 
-    def ensure(self) -> bool:
-        """Create the root and its directories; return whether anything changed.
+    def ensure(self) -> None:
+        """Create the root and its directories.
 
         This also removes unfinished `.part` directories. The charm builds only one such directory
         at a time, so any that exists now was left by a crash.
         """
-        changed = self.reclaim_ownership()
+        self.reclaim_ownership()
         for folder in (self.path, self.prepared_dir, self.kept_dir):
             if not folder.is_dir():
                 folder.mkdir(mode=ownership.OWNER_ONLY, parents=True)
                 files.fsync(folder.parent)
-                changed = True
-        changed = self.reclaim_ownership() or changed
+        self.reclaim_ownership()
         self._remove_unfinished()
-        return changed
 
     def _remove_unfinished(self) -> None:
         for leftover in (self._current_part, *_folders(self.prepared_dir)):
@@ -111,12 +109,12 @@ class DataRoot:
             for name in ("fetched", "trial"):
                 files.remove(self.path / name)
 
-    def reclaim_ownership(self) -> bool:
+    def reclaim_ownership(self) -> None:
         """Make root the owner of everything except the `etcd/` directories.
 
-        Return whether anything changed. Earlier charm revisions gave the whole data root to the
-        etcd user, and the distribution's package does so whenever it is configured. Files that the
-        etcd user may have added are not trusted.
+        Earlier charm revisions gave the whole data root to the etcd user, and the distribution's
+        package does so whenever it is configured. Files that the etcd user may have added are not
+        trusted.
 
         Raises:
             errors.DataError: `current` is a link or is not a directory.
@@ -124,33 +122,29 @@ class DataRoot:
         try:
             descriptor = os.open(self.path, os.O_RDONLY | os.O_DIRECTORY)
         except FileNotFoundError:
-            return False
+            return
         try:
-            changed = ownership.set_owner_and_mode(
-                descriptor, ownership.GROUP_TRAVERSE, self.owner
-            )
+            ownership.set_owner_and_mode(descriptor, ownership.GROUP_TRAVERSE, self.owner)
             data = (self.current, self.prepared_dir, self.kept_dir)
             known = any(ownership.lstat(folder.name, descriptor) for folder in data)
             for name in (*WORK_DIRS, self._current_part.name):
                 details = ownership.lstat(name, descriptor)
                 if details and not ownership.is_own_directory(details):
-                    changed = True
                     if known:
                         files.remove(self.path / name)
                     else:  # The file came with the storage and may be the only copy, so keep it.
                         files.rename(self.path / name, self.path / f"{name}.found")
             for folder in (self.prepared_dir, self.kept_dir):
-                changed = ownership.reclaim_all(folder, descriptor, self.owner) or changed
-            changed = ownership.reclaim_tree(self.path / LOCAL_SNAPSHOTS, descriptor) or changed
+                ownership.reclaim_all(folder, descriptor, self.owner)
+            ownership.reclaim_tree(self.path / LOCAL_SNAPSHOTS, descriptor)
             details = ownership.lstat(self.current.name, descriptor)
             if details and not stat.S_ISDIR(details.st_mode):
                 raise errors.DataError(
                     f"{self.current} is a link or not a directory. It was left unchanged. "
                     "Find out who created it, then remove it"
                 )
-            return (
-                bool(details) and ownership.reclaim(self.current, descriptor, self.owner)
-            ) or changed
+            if details:
+                ownership.reclaim(self.current, descriptor, self.owner)
         finally:
             os.close(descriptor)
 

@@ -22,7 +22,7 @@ from hook.context import client_endpoints
 from machine import files, state_file
 from machine.state_file import StateFile
 from relations.peer.schema import PeerError
-from values import addresses
+from values import sans
 
 if TYPE_CHECKING:
     from cluster.model.view import Member, Unit
@@ -81,7 +81,7 @@ class LoadBalancer:
             self._node.peers.set_extra(_ADDRESS, "")
             return
         host = self._node.client_host
-        address = host if addresses.is_ip(host) else self._node.addresses.client_bind
+        address = host if sans.is_ip(host) else self._node.addresses.client_bind
         self._relation.publish_address(address)
         self._node.peers.set_extra(_ADDRESS, "" if address == host else address)
 
@@ -208,7 +208,7 @@ class LoadBalancer:
         host = urllib.parse.urlsplit(unit.client_url or "").hostname or ""
         return Backend(
             unit,
-            next(filter(addresses.is_ip, (host, report.get(_ADDRESS, ""))), ""),
+            next(filter(sans.is_ip, (host, report.get(_ADDRESS, ""))), ""),
             covers=frozenset(report.get(_COVERS, "").split()),
             drains=frozenset(report.get(_DRAINS, "").split()),
         )

@@ -15,7 +15,7 @@ import ops
 from cluster.model.view import Unit
 from machine import processes
 from relations.peer.schema import PeerError
-from values.addresses import is_ip
+from values.sans import is_ip
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

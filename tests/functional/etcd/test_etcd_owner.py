@@ -138,8 +138,11 @@ def former(at: pathlib.Path) -> DataRoot:
 
 def test_root_takes_ownership_of_old_data_root_without_changing_data(at):
     root = former(at)
-    assert root.reclaim_ownership()
-    assert not root.reclaim_ownership() and not root.ensure()
+    root.reclaim_ownership()
+    changed_at = {path: path.lstat().st_ctime_ns for path in root.path.rglob("*")}
+    root.reclaim_ownership()
+    root.ensure()
+    assert {path: path.lstat().st_ctime_ns for path in root.path.rglob("*")} == changed_at
     assert modes(root.path)["current"] == (0, 0o710)
     assert modes(root.current) == {
         ".": (0, 0o710),

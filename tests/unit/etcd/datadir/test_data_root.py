@@ -26,8 +26,7 @@ TWO = Stamp("b" * 32, 2, None, "etcd-0")
 @pytest.fixture
 def root(tmp_path):
     made = DataRoot(tmp_path / "etcd", owner=None)
-    assert made.ensure()
-    assert not made.ensure()
+    made.ensure()
     return made
 
 
@@ -66,7 +65,8 @@ def test_killed_ownership_change_keeps_stamp(root, monkeypatch):
     assert root.stamp() == ONE
     root.current.chmod(0o700)
     monkeypatch.setattr(files, "write", write)
-    assert root.reclaim_ownership() and root.stamp() == ONE
+    root.reclaim_ownership()
+    assert root.stamp() == ONE
     details = stamp.STAMP_FILE.inside(root.current).path.stat()
     assert details.st_ino != before and details.st_mode & 0o777 == 0o600
 
@@ -77,10 +77,12 @@ def test_foreign_work_directory_is_renamed(tmp_path, monkeypatch):
     (tmp_path / "storage" / "backup" / "mine").write_text("everything")
     monkeypatch.setattr(data_root.ownership, "is_own_directory", lambda _: False)
     taken = DataRoot(tmp_path / "storage", owner=None)
-    assert taken.ensure() and not (taken.path / "backup").exists()
+    taken.ensure()
+    assert not (taken.path / "backup").exists()
     assert (taken.path / "backup.found" / "mine").read_text() == "everything"
     (taken.path / "backup").mkdir()
-    assert taken.reclaim_ownership() and not (taken.path / "backup").exists()
+    taken.reclaim_ownership()
+    assert not (taken.path / "backup").exists()
 
 
 def test_data_that_cannot_be_listed_does_not_count_as_empty(root, monkeypatch):
@@ -237,7 +239,7 @@ def test_ownership_change_keeps_unreadable_stamp(root, monkeypatch):
         raise OSError(errno.EMFILE, os.strerror(errno.EMFILE), str(path))
 
     monkeypatch.setattr(files, "read", stumbles)
-    assert root.reclaim_ownership()
+    root.reclaim_ownership()
     monkeypatch.setattr(files, "read", read)
     assert root.stamp() == ONE
 
@@ -408,7 +410,8 @@ def test_ownership_change_keeps_an_operators_copies(root):
     for folder in (root.current, root.kept_dir):
         leave_copies(folder)
         folder.chmod(0o755)  # `chown -R` has the same effect, but needs root.
-    assert root.reclaim_ownership() and count_copies(root) == 4
+    root.reclaim_ownership()
+    assert count_copies(root) == 4
 
 
 @pytest.mark.parametrize("restore", [False, True])
