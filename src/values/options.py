@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
 
 import msgspec
 
-from values import choices, lengths
+from values import durations, lengths
 from values.invalid import InvalidValueError, quote
 
 if TYPE_CHECKING:
@@ -100,7 +100,7 @@ def choice(
 ) -> str:
     """Declare one of a few words, in any case. `words` maps each word to its aliases."""
     return text(
-        name, default, str, lambda typed, _: choices.parse(typed, words), may_be_empty=may_be_empty
+        name, default, str, lambda typed, _: parse_choice(typed, words), may_be_empty=may_be_empty
     )
 
 
@@ -151,3 +151,21 @@ def _unchanged(value: T) -> T:
 
 def _field(option: Option) -> Any:
     return msgspec.field(default_factory=_Default(option))
+
+
+def parse_choice(text: str, choices: Mapping[str, Sequence[str]]) -> str:
+    """Return the canonical spelling of a choice. Letter case and spaces are ignored.
+
+    `choices` maps each canonical spelling to its aliases. `off` stands for every word that turns
+    a feature off.
+
+    Raises:
+        InvalidValueError: the text matches no choice.
+    """
+    wanted = "".join(text.split()).lower()
+    for choice, aliases in choices.items():
+        spellings = [spelling.lower() for spelling in (choice, *aliases)]
+        if wanted in spellings or ("off" in spellings and durations.is_off(wanted)):
+            return choice
+    *others, last = (choice or "an empty value" for choice in choices)
+    raise InvalidValueError(f"Use {', '.join(others)} or {last}")

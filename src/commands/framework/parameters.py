@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, TypeAlias, cast
 import yaml
 
 import errors
-from values import choices, lengths, unit_paths
+from values import lengths, options, unit_paths
 from values.invalid import InvalidValueError, quote
 
 if TYPE_CHECKING:
@@ -148,7 +148,7 @@ def _is_empty(value: Any, schema: Schema | None) -> bool:
 def _convert(name: str, value: Any, schema: Schema) -> Any:
     if words := schema.get("x-choices"):
         try:
-            return choices.parse(value, dict.fromkeys(words, ()))
+            return options.parse_choice(value, dict.fromkeys(words, ()))
         except InvalidValueError as error:
             raise ParameterError(f"Invalid {name} {quote(value)}. {error}") from error
     if "array" in types(schema):

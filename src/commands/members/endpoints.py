@@ -9,7 +9,7 @@ from commands.framework.host import Host
 from commands.framework.result import CommandResult
 from etcd.admin import endpoint_formats
 from etcd.admin.membership import OperatorError
-from values import choices
+from values import options
 from values.invalid import InvalidValueError
 
 
@@ -23,7 +23,7 @@ def show(host: Host, format: str, domain: str, members: bool) -> CommandResult: 
         OperatorError: a parameter is invalid, or no member has started yet.
     """
     try:
-        form = choices.parse(format, endpoint_formats.FORMATS)
+        form = options.parse_choice(format, endpoint_formats.FORMATS)
         domain = endpoint_formats.parse_domain(domain)
     except InvalidValueError as error:
         raise OperatorError(f"Invalid format or domain. {error}") from error

@@ -6,7 +6,7 @@ import pytest
 
 from hook.context import settings
 from hook.context.settings import Settings, SettingsError
-from values import etcd_options, extra_settings, options, settings_text
+from values import etcd_options, extra_settings, options
 from values.invalid import InvalidValueError
 
 EXPECTED = (("compaction-batch-limit", "500"), ("enable-pprof", "true"), ("max-wals", "10"))
@@ -141,9 +141,11 @@ def test_values_with_several_parts_are_accepted():
 
 
 def test_shell_and_yaml_syntax_is_never_taken_as_a_value():
-    found = settings_text.split('ETCD_CORS="" export ETCD_MAX_WALS=3')
+    found = extra_settings.split_entries('ETCD_CORS="" export ETCD_MAX_WALS=3')
     assert found.pairs == [("ETCD_CORS", ""), ("ETCD_MAX_WALS", "3")]
-    assert settings_text.split("- name: max-wals # why\n  value: 3").pairs == [("max-wals", "3")]
+    assert extra_settings.split_entries("- name: max-wals # why\n  value: 3").pairs == [
+        ("max-wals", "3")
+    ]
 
 
 def test_setting_that_has_an_option_is_refused(monkeypatch):

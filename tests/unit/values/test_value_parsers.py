@@ -16,7 +16,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from backup import schedule
-from values import choices, cron, durations, members, sans, times
+from etcd.admin import membership
+from values import cron, durations, options, sans, times
 from values.durations import DAY, HOUR, YEAR
 from values.invalid import AmbiguousValueError, InvalidValueError
 
@@ -32,8 +33,8 @@ PARSERS = {
     "schedule": schedule.Schedule.parse,
     "retention": schedule.Retention.parse,
     "time": lambda text: times.parse(text, NOW),
-    "member": lambda text: members.parse(text, {10: "etcd-0", 16: ""}),
-    "choice": lambda text: choices.parse(text, LEVELS),
+    "member": lambda text: membership.parse_member(text, {10: "etcd-0", 16: ""}),
+    "choice": lambda text: options.parse_choice(text, LEVELS),
     "sans": sans.parse,
 }
 FRAGMENTS = (
@@ -350,30 +351,32 @@ def test_invalid_time_is_rejected(text):
 def test_member_lookup_ignores_spelling(ids, form, space):
     names = {member: f"my-etcd-{number}" for number, member in enumerate(ids)}
     for number, member in enumerate(ids):
-        assert members.parse(space + form.format(member, number) + space, names) == member
+        assert (
+            membership.parse_member(space + form.format(member, number) + space, names) == member
+        )
 
 
 def test_member_id_rounded_by_juju_matches():
     names = {0x8E9E05C52164694D: "etcd-0", 0x91BC3C398FB3C146: "etcd-1"}
-    assert members.parse("10276657743932975000", names) == 0x8E9E05C52164694D
+    assert membership.parse_member("10276657743932975000", names) == 0x8E9E05C52164694D
 
 
 def test_ambiguous_member_id_is_rejected():
     names = {0x10: "etcd-0", 10: "etcd-1"}
-    assert members.parse("10", names) == 0x10
+    assert membership.parse_member("10", names) == 0x10
     with pytest.raises(AmbiguousValueError):
-        members.parse("010", names)
+        membership.parse_member("010", names)
 
 
 @pytest.mark.parametrize("text", ["", "1", "etcd", "etcd/2", "other/1", "0x"])
 def test_unknown_member_is_rejected(text):
     with pytest.raises(InvalidValueError):
-        members.parse(text, {0xAB: "etcd-1", 0xCD: ""})
+        membership.parse_member(text, {0xAB: "etcd-1", 0xCD: ""})
 
 
 @given(st.sampled_from([("info", "info"), ("warn", "warn"), ("warning", "warn")]), SPACE, CASE)
 def test_choice_ignores_spelling(pair, space, case):
-    assert choices.parse(space + case(pair[0]) + space, LEVELS) == pair[1]
+    assert options.parse_choice(space + case(pair[0]) + space, LEVELS) == pair[1]
 
 
 HOSTS = st.builds(

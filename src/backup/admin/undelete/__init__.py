@@ -5,7 +5,7 @@
 1. `selection` checks which keys the operator asked for.
 2. `past` finds the revision, and a server that can read it: the cluster itself if it has not
    compacted that revision, or else a temporary etcd built from a backup and the archive. If only a
-   Kubernetes namespace is given, `deletion` finds the revision at which its deletion began.
+   Kubernetes namespace is given, `kubernetes` finds the revision at which its deletion began.
    For other keys without a point in time, `search` finds the most recent deletion: `scans` lists
    the deletes, and `grouping` decides which belong together.
 3. `planner` compares that revision with the present, and records in a `plan` which keys to restore

@@ -11,7 +11,7 @@ import errors
 import progress
 from backup.admin import diff, restore_target
 from backup.admin.operations import Operations
-from backup.admin.undelete import deletion
+from backup.admin.undelete import kubernetes
 from backup.admin.undelete.selection import Selection
 from errors import BackupError
 from machine.waiting import wait_until
@@ -123,7 +123,7 @@ class ClusterHistory:
         """Return the revision at which the latest deletion of the namespace began."""
         key = selection.namespace_key
         with progress.phase("Searching for the deletion of the namespace"):
-            began = deletion.find_in_cluster(self._client, key) or self._find_in_archive(key)
+            began = kubernetes.find_in_cluster(self._client, key) or self._find_in_archive(key)
         if not began:
             raise BackupError(
                 f"Found no deletion of the namespace {selection.namespace.decode()} in the "
@@ -139,7 +139,7 @@ class ClusterHistory:
         except BackupError:
             return 0
         with self.read_archive(self._client.revision(), key.__eq__) as segments:
-            return deletion.find_in_archive(segments)
+            return kubernetes.find_in_archive(segments)
 
     def _await_archive(self, backups: Operations, is_enough: Callable[[Segment], bool]) -> None:
         """Wait until the archive has a segment that `is_enough` accepts.

@@ -9,7 +9,7 @@ import msgspec
 
 import progress
 from backup.admin import diff
-from backup.admin.undelete import deletion, kubernetes, ordering
+from backup.admin.undelete import kubernetes, ordering
 from backup.admin.undelete.ordering import StoredObject, WritePosition
 from backup.admin.undelete.plan import SkipReason, UndeletePlan
 from backup.admin.undelete.selection import Selection, is_lock
@@ -260,7 +260,7 @@ class Planner:
             return
         metadata = kubernetes.read_metadata(entry.value)
         if metadata and metadata.deleted_at:
-            rewound = deletion.rewind(self._source, entry)
+            rewound = kubernetes.rewind(self._source, entry)
             began = rewound.began if rewound else 0
             self._findings.terminating.append(Terminating(entry.key, metadata.deleted_at, began))
             if rewound is None:

@@ -9,7 +9,7 @@ import hypothesis
 import pytest
 from hypothesis import strategies as st
 
-from backup.admin.undelete import deletion, kubernetes, ordering
+from backup.admin.undelete import kubernetes, ordering
 from backup.admin.undelete.ordering import StoredObject
 from backup.admin.undelete.selection import Selection, is_lock
 from backup.pitr.history import SegmentChanges
@@ -178,7 +178,7 @@ def segment(ended, versions):
     ],
 )
 def test_archive_search_finds_start_of_deletion(versions, began):
-    assert deletion.find_in_archive(segment(DELETED_AT, [each]) for each in versions) == began
+    assert kubernetes.find_in_archive(segment(DELETED_AT, [each]) for each in versions) == began
 
 
 def test_archive_search_stops_at_segments_older_than_the_deletion_request():
@@ -188,4 +188,4 @@ def test_archive_search_stops_at_segments_older_than_the_deletion_request():
             *[segment(DELETED_AT - 3600, [])] * 2,
         ]
     )
-    assert deletion.find_in_archive(segments) == 8 and list(segments)
+    assert kubernetes.find_in_archive(segments) == 8 and list(segments)
