@@ -174,8 +174,7 @@ def name_stages(names: Sequence[str]) -> str:
 
 def role_table() -> str:
     """Return a table of what each action changes and where it runs. Equal rows are combined."""
-    from cluster.model.actions import ACTIONS
-    from cluster.model.declaration import Flag, Verdict
+    from cluster.model.actions import ACTIONS, Flag, Verdict
     from cluster.model.mode import Stage
 
     suffixes = {Verdict.RUNS: "", Verdict.PREVIEW: " (preview)"}
@@ -195,8 +194,7 @@ def role_table() -> str:
 def conflict_table() -> str:
     """Return a table of the actions that each operation refuses, or that abort it."""
     from cluster.analysis.conflicts import SUBJECTS
-    from cluster.model.actions import ACTIONS
-    from cluster.model.declaration import Verdict
+    from cluster.model.actions import ACTIONS, Verdict
     from cluster.model.mode import Operation, Stage
 
     columns = {

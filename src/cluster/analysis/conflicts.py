@@ -6,8 +6,7 @@ Commands, automatic maintenance and the checks of an upgrade all ask `list_obsta
 from __future__ import annotations
 
 from cluster.maintenance.model import Hold
-from cluster.model.actions import ACTIONS
-from cluster.model.declaration import Circumstance, Flag, Verdict
+from cluster.model.actions import ACTIONS, Circumstance, Flag, Verdict
 from cluster.model.mode import RESTORES, Mode, Operation, Stage
 
 SUBJECTS = {

@@ -8,7 +8,7 @@ from __future__ import annotations
 import enum
 
 from cluster.analysis import conflicts
-from cluster.model.declaration import Flag, Verdict
+from cluster.model.actions import Flag, Verdict
 from cluster.model.mode import Mode, Operation, Stage
 from cluster.modes import refusals
 

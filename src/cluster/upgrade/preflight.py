@@ -16,7 +16,7 @@ import msgspec
 
 from cluster.analysis import conflicts, queries, wording
 from cluster.model import upgrade_record, versions
-from cluster.model.declaration import Flag
+from cluster.model.actions import Flag
 from cluster.model.mode import RESTORES, Operation
 from cluster.model.view import Member, Unit, View
 

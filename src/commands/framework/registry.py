@@ -19,7 +19,7 @@ import msgspec
 import errors
 from cluster.analysis import conflicts
 from cluster.model import actions
-from cluster.model.declaration import Verdict
+from cluster.model.actions import Verdict
 from cluster.modes import table
 from commands.framework import parameters
 

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 from cluster.analysis import queries, wording
 from cluster.model import versions
 from cluster.model.generation import Takeover, TakeoverPhase
-from cluster.takeover import requests, rules
+from cluster.takeover import rules
 from cluster.takeover.preconditions import Precondition
 from commands.backups import snapshot
 from commands.framework import registry, saved_files
@@ -43,12 +43,12 @@ _REMOVE_CLASSIC_UNITS = (
 def _take_over(host: ActionHost, confirm: bool, target: str) -> dict[str, Any]:
     """List the old members and the preconditions or, with `confirm`, start the takeover."""
     node, view, certs = _observe(host)
-    _refuse_if(requests.start_obstacle(view))
+    _refuse_if(rules.start_obstacle(view))
     if not view.ready:
         raise ActionError(f"{node.unit} is not ready yet. See `juju status`")
     old_ca = certs.keyring.old_ca
     old, checks = takeover.examine(node, view.etcd, view.releases, old_ca.problem)
-    others = {k: v for k, v in requests.unit_problems(view).items() if k != node.unit}
+    others = {k: v for k, v in rules.unit_problems(view).items() if k != node.unit}
     if others and all(check.ok for check in checks):
         checks.append(
             Precondition("units", False, "; ".join(f"{k}: {v}" for k, v in others.items()))
@@ -60,7 +60,7 @@ def _take_over(host: ActionHost, confirm: bool, target: str) -> dict[str, Any]:
     results["checks"] = {c.name: f"{'ok' if c.ok else 'FAILED'}: {c.message}" for c in checks}
     results["ready"] = json.dumps(not failed)
     old_voters = len(old.members) if old else 0
-    if warning := requests.tolerance_warning(node.application, old_voters, view.planned):
+    if warning := rules.tolerance_warning(node.application, old_voters, view.planned):
         results["warning"] = warning
     if not confirm:
         if failed or old is None:
@@ -77,7 +77,7 @@ def _take_over(host: ActionHost, confirm: bool, target: str) -> dict[str, Any]:
     # With these to fall back on, an invalid option cannot keep a member from leaving.
     config_rollout.record_agreed(node)
     record = Takeover(TakeoverPhase.JOINING, old.cluster_id, versions.dotted(old.minors[0]), ())
-    _commit(node, requests.started(view, rules.with_old_members(record, old.members)))
+    _commit(node, rules.started(view, rules.with_old_members(record, old.members)))
     return results | {
         "snapshot": {"path": str(saved.path), "revision": str(saved.revision)},
         "copy": {"cmd": saved_files.fetch_command(node.unit, saved.path)},
@@ -127,10 +127,10 @@ def _finish(host: ActionHost, confirm: bool, force: bool, drop_old_ca: bool) -> 
         return {"message": "The old members have left, so the takeover finishes by itself"}
     if phase is None and ("take-over" in view.mode.done or node.peers.old_cas()[0]):
         return {"message": "The takeover is already finished"}
-    _refuse_if(requests.finish_obstacle(view))
+    _refuse_if(rules.finish_obstacle(view))
     results = _check_clients(node, old, refuse=confirm and not force)
     old_voters = sum(not member.learner for member in old)
-    if warning := requests.tolerance_warning(node.application, old_voters, len(view.units)):
+    if warning := rules.tolerance_warning(node.application, old_voters, len(view.units)):
         results["warning"] = warning
     is_classic = node.external_ca and all(_CLASSIC_NAME.fullmatch(member.name) for member in old)
     if is_classic and not confirm:
@@ -166,7 +166,7 @@ def _drop_old_ca(node: Node, *, confirm: bool) -> dict[str, Any]:
 def _cancel(host: ActionHost, confirm: bool, force: bool) -> dict[str, Any]:
     """Show which units have clients or, with `confirm`, take their members out of the cluster."""
     node, view, _ = _observe(host)
-    _refuse_if(requests.cancel_obstacle(view))
+    _refuse_if(rules.cancel_obstacle(view))
     ours = [m for m in queries.voters(view) if m not in queries.old_members(view)]
     # The archiver watches on one of these members, so only writes indicate a client.
     results = _check_clients(node, ours, refuse=confirm and not force, writes_only=True)

@@ -8,8 +8,7 @@ from unittest import mock
 from cluster import pause, plan
 from cluster.analysis import data_gate
 from cluster.model import mode, steps
-from cluster.model.actions import ACTIONS
-from cluster.model.declaration import Override, Verdict
+from cluster.model.actions import ACTIONS, Override, Verdict
 from cluster.model.role_record import RoleRecord
 from cluster.modes import promotion
 from cluster.modes.table import NEW, OWN, PROMOTION, REPLACED, RUNS, TAKEOVER, WAITS, Modes

@@ -24,7 +24,7 @@ from cluster.model.role_record import RoleRecord
 from cluster.model.view import Disk, Etcd, Failure, Policy, Releases, View
 from cluster.modes import table
 from cluster.plan import Plan, State
-from cluster.takeover import preconditions, requests, rules
+from cluster.takeover import preconditions, rules
 from cluster.takeover.preconditions import Joiner, OldCluster
 from hook.certificates import old_ca
 from simulation.membership import check, simulator
@@ -257,7 +257,7 @@ class World(simulator.World):
     def _start(self, machine: Machine, hook: Hook, view: View) -> Generation | None:
         if table.describe_refusal("take-over", view.mode, "etcd"):
             return None
-        if requests.start_obstacle(view) or requests.unit_problems(view).keys() - {view.me}:
+        if rules.start_obstacle(view) or rules.unit_problems(view).keys() - {view.me}:
             return None
         old, problem = self.examine(machine, hook, view.releases)
         if old is None or problem:
@@ -266,15 +266,15 @@ class World(simulator.World):
             TakeoverPhase.JOINING, old.cluster_id, versions.dotted(old.minors[0]), ()
         )
         record = rules.with_old_members(record, old.members)
-        return requests.started(replace(view, fresh_token=TOKEN), record)
+        return rules.started(replace(view, fresh_token=TOKEN), record)
 
     def _finish(self, machine: Machine, hook: Hook, view: View) -> Generation | None:
-        if view.generation is None or requests.finish_obstacle(view):
+        if view.generation is None or rules.finish_obstacle(view):
             return None
         return rules.with_phase(view.generation, TakeoverPhase.REMOVING)
 
     def _cancel(self, machine: Machine, hook: Hook, view: View) -> Generation | None:
-        if view.generation is None or requests.cancel_obstacle(view):
+        if view.generation is None or rules.cancel_obstacle(view):
             return None
         return rules.with_phase(view.generation, TakeoverPhase.CANCELLING)
 

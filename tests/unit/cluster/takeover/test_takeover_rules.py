@@ -15,7 +15,7 @@ from cluster.model.view import Alarm, Disk, Failure, Policy, Service, View
 from cluster.modes import table
 from cluster.plan import State
 from cluster.status import messages
-from cluster.takeover import requests, rules
+from cluster.takeover import rules
 from support.any_record import replace
 from unit.cluster.status.reason_table import is_listed, pattern
 from unit.cluster.takeover.takeover_views import (
@@ -95,26 +95,25 @@ DOWN = old(0, healthy=False)
 def test_request_is_granted_or_explained(given: View, start: str, finish: str, cancel: str):
     for obstacle, expected in (
         (
-            table.describe_refusal("take-over", given.mode, "etcd")
-            or requests.start_obstacle(given),
+            table.describe_refusal("take-over", given.mode, "etcd") or rules.start_obstacle(given),
             start,
         ),
-        (requests.finish_obstacle(given), finish),
-        (requests.cancel_obstacle(given), cancel),
+        (rules.finish_obstacle(given), finish),
+        (rules.cancel_obstacle(given), cancel),
     ):
         assert expected in obstacle and bool(expected) == bool(obstacle)
 
 
 def test_start_needs_a_current_report_from_every_unit():
-    assert requests.unit_problems(awaiting_takeover()) == requests.unit_problems(WITHDRAWN) == {}
+    assert rules.unit_problems(awaiting_takeover()) == rules.unit_problems(WITHDRAWN) == {}
     unready = changed(changed(awaiting_takeover("no route"), 1, alive=False), 2, takeover=None)
-    assert list(requests.unit_problems(unready)) == ["etcd/0", "etcd/1", "etcd/2"]
+    assert list(rules.unit_problems(unready)) == ["etcd/0", "etcd/1", "etcd/2"]
     outdated = changed(WITHDRAWN, 1, takeover=Failure("1.cancelling", ""))
-    assert list(requests.unit_problems(outdated)) == ["etcd/1"]
+    assert list(rules.unit_problems(outdated)) == ["etcd/1"]
 
 
 def test_second_takeover_is_a_new_generation():
-    started = requests.started(WITHDRAWN, TAKEOVER)
+    started = rules.started(WITHDRAWN, TAKEOVER)
     assert (started.number, started.token, started.initial_members) == (2, "fresh", ())
 
 
