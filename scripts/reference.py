@@ -117,7 +117,7 @@ def grouped(
 
 def actions() -> Iterator[str]:
     """Yield the actions by task, and then the optional parameters that three or more share."""
-    from cluster.model.actions import SECTIONS
+    import reference_groups
 
     declared = load("actions.yaml")
     uses = collections.Counter(
@@ -136,8 +136,7 @@ def actions() -> Iterator[str]:
                 for name, text in describe_parameters(action)
             )
 
-    groups = {heading: " ".join(names) for heading, names in SECTIONS.items()}
-    yield from grouped(groups, declared, describe, "src/cluster/model/actions.py")
+    yield from grouped(reference_groups.ACTIONS, declared, describe, "scripts/reference_groups.py")
     yield "## Common parameters"
     yield bullets(common)
 

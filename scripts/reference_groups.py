@@ -1,4 +1,4 @@
-"""The sections of the reference of options. Each option belongs to exactly one."""
+"""The sections of the references of options and actions. Each belongs to exactly one."""
 
 OPTIONS = {
     "Most used": (
@@ -28,4 +28,25 @@ OPTIONS = {
         "take-over take-over-credentials channel management_port heartbeat_interval"
         " election_timeout snapshot_count"
     ),
+}
+
+
+ACTIONS = {
+    "Most used": (
+        "health generate-client-certificates create-backup list-backups restore upgrade"
+    ),
+    "Inspect the cluster": "member-list endpoint-status usage check-machine report",
+    "Connect clients": (
+        "endpoints list-client-certificates revoke-client-certificate check-authentication"
+    ),
+    "Manage CAs": "certificates rotate-ca finish-rotation",
+    "Manage backups": "snapshot verify-backup pin-backup unpin-backup delete-backup",
+    "Find and undo a mistake": "history preview diff-backup undelete",
+    "Repair and maintain": (
+        "recover restart member-remove move-leader compact defrag alarm-list alarm-disarm"
+    ),
+    "Control an upgrade": "pre-upgrade-check pause-upgrade resume-upgrade downgrade",
+    "Run a standby": "export-credentials promote reinstate",
+    "Take over a cluster": "take-over finish-take-over cancel-take-over",
+    "Classic charm": "package-client-credentials debug",
 }

@@ -344,7 +344,7 @@ def timer_keys(view: View) -> tuple[str, ...]:
         if restore.any_prepared(view):
             keys.append(restore.ready_timer_key(view.proposal))
     if generation is not None and not generation.confirmed:
-        keys.append(queries.confirm_timer_key(generation))
+        keys.append(generation.confirm_timer_key)
     if generation is not None and view.etcd.members is None:
         keys.append(queries.no_quorum_timer_key(generation))
     if view.proposal is None and any(u.failure for u in view.units):

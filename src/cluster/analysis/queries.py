@@ -13,7 +13,7 @@ from cluster.model import generation as generation_model
 from cluster.model import steps
 from cluster.model.generation import Generation, InitialMember, TakeoverPhase
 from cluster.model.mode import Stage
-from cluster.model.view import Disk, DiskFacts, KnownVoters, Member, Policy, Service, Unit, View
+from cluster.model.view import Disk, DiskFacts, KnownVoters, Member, Service, Unit, View
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -409,23 +409,6 @@ def is_ready_for(disk: Disk, record: Generation) -> bool:
     """
     back = record.source is generation_model.Source.PREVIOUS
     return record.token in (disk.retained if back else disk.prepared)
-
-
-def confirm_timer_key(generation: Generation) -> str:
-    """Return the key of the timer that runs until the leader confirms a new cluster as healthy."""
-    return generation_model.confirmation_timer_key(generation)
-
-
-def confirm_timeout(generation: Generation, policy: Policy) -> float:
-    """Return the seconds that a newly started or restored cluster may take to become healthy."""
-    return generation_model.confirmation_timeout(generation, policy.confirm_deadline)
-
-
-def is_confirm_overdue(view: View) -> bool:
-    """Return whether a new cluster is still not confirmed as healthy after `confirm_timeout`."""
-    return generation_model.is_confirmation_overdue(
-        view.generation, view.policy.confirm_deadline, view.elapsed
-    )
 
 
 def has_moved(member: Member, unit: Unit) -> bool:

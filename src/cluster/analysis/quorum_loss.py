@@ -210,5 +210,5 @@ def all_data_lost(view: View) -> bool:
     generation = view.generation
     if generation is None or view.proposal is not None or not no_unit_sees_quorum(view):
         return False
-    settled = generation.confirmed or queries.is_confirm_overdue(view)
+    settled = generation.confirmed or view.is_confirm_overdue
     return settled and not any(queries.may_have_data(view, u) for u in view.units)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-import msgspec
 from msgspec import structs
 
 from cluster.analysis import queries
@@ -19,50 +18,17 @@ if TYPE_CHECKING:
 _NO_RELEASES = Releases()
 
 
-class LocalFacts(msgspec.Struct, frozen=True):
-    """What a unit knows about itself, apart from its `Etcd` and `Disk`.
-
-    Attributes:
-        voters: the voters that it last saw; see `observed_voters`.
-        peer_url: its peer URL, None to keep the published one.
-        client_url: its client URL, None to keep the published one.
-        joins: see `Unit.joins`.
-        options: fingerprint of the options that its etcd was last started with.
-        cut_off: its etcd cannot dial a member that other members can reach.
-        waited: seconds since a quorum last responded, or 0 if a quorum responds now.
-        trusted_cas: short fingerprints of the CAs in its trust files on disk. Only the old and new
-            CAs of a rotation in progress are listed.
-        presented_cas: short fingerprints of the CAs that signed its certificates. Only the old and
-            new CAs of a rotation in progress are listed.
-        hung_restarts: how often its hung etcd was restarted within the last hour.
-        zone: its machine's availability zone, "" to keep the published one.
-        takeover: see `Unit.takeover`.
-    """
-
-    voters: KnownVoters
-    peer_url: str | None = None
-    client_url: str | None = None
-    joins: int = 0
-    options: str = ""
-    cut_off: bool = False
-    waited: float = 0.0
-    releases: Releases = _NO_RELEASES
-    trusted_cas: tuple[str, ...] = ()
-    presented_cas: tuple[str, ...] = ()
-    hung_restarts: int = 0
-    zone: str = ""
-    takeover: Failure | None = None
-
-
 def describe_unit(
     me: Unit,
     etcd: Etcd,
     disk: Disk,
-    known: LocalFacts,
+    seen: KnownVoters,
     *,
     committed: Generation | None,
     proposal: Generation | None,
-    quorum_wait: float,
+    releases: Releases = _NO_RELEASES,
+    trusted_cas: tuple[str, ...] = (),
+    timed_out: bool = False,
 ) -> Unit:
     """Return this unit's record, updated with what it has just observed.
 
@@ -70,16 +36,17 @@ def describe_unit(
     cleared only when a quorum responds and the failed generation is neither proposed nor
     committed.
 
-    `me` is the published record, with the changes that steps have made since. `quorum_wait` is the
-    number of seconds without quorum before that is reported.
+    `me` is the published record, with the changes that the hook has made since. `seen` is the
+    result of `observed_voters`. `trusted_cas` are those in the trust files on disk. `timed_out`
+    means that no quorum has responded for `Policy.quorum_wait`.
     """
     answered = etcd.members is not None and committed is not None
     needed = not answered or proposal is not None
     voters = queries.voters_to_publish(
-        KnownVoters(me.voters, me.voters_of), known.voters, me.name, needed=needed
+        KnownVoters(me.voters, me.voters_of), seen, me.name, needed=needed
     )
     replaced = committed.detail.previous_token if committed else ""
-    here = known.releases if disk.token is not None or disk.prepared else _NO_RELEASES
+    here = releases if disk.token is not None or disk.prepared else _NO_RELEASES
     # A fence counts only on data that the application could still serve.
     ours = committed and disk.token in (committed.token, committed.blocks_clients and replaced)
     of_disk = {
@@ -99,34 +66,25 @@ def describe_unit(
         "bundled": here.bundled,
         "marked_removed": here.marked_removed,
         "previous_release": here.previous,
-        "presented_cas": known.presented_cas,
         "requested_release": me.requested_release if disk.token is None else "",
-        "release_offer": me.release_offer if known.releases.served else None,
+        "release_offer": me.release_offer if releases.served else None,
     }
     failure = me.failure and _relevant_failure(me.failure, etcd, proposal, committed)
     # A member can run on through a new record with its token, such as a rollback's.
     runs = committed and disk.token == committed.token and etcd.local_id is not None
     of_etcd = {
         "last_started": max(me.last_started, committed.number if committed and runs else 0),
-        "peer_url": known.peer_url or me.peer_url,
-        "client_url": known.client_url or me.client_url,
         "failure": failure,
         "member_id": etcd.local_id,
         "started": etcd.local_id is not None,
         "known_token": committed.token if committed else "",
-        "no_quorum": not answered and committed is not None and known.waited > quorum_wait,
+        "no_quorum": not answered and committed is not None and timed_out,
         "stale": etcd.stale,
         "voters": voters.voters,
         "voters_of": voters.token,
-        "joins": known.joins,
         "registered_peer_url": (answered and _registered_peer_url(etcd)) or me.registered_peer_url,
-        "options": known.options,
-        "cut_off": known.cut_off,
         "fault": etcd.fault,
-        "hung_restarts": known.hung_restarts,
-        "zone": known.zone or me.zone,
-        "takeover": known.takeover,
-        "trusted_cas": me.trusted_cas if etcd.stale else known.trusted_cas,
+        "trusted_cas": me.trusted_cas if etcd.stale else trusted_cas,
     }
     return structs.replace(me, **(of_disk | of_etcd))
 

@@ -295,6 +295,20 @@ class Generation(msgspec.Struct, frozen=True):
         """The value of `--initial-cluster`: `etcd-0=https://...,etcd-1=https://...`."""
         return ",".join(f"{m.member}={m.peer_url}" for m in self.initial_members)
 
+    @property
+    def confirm_timer_key(self) -> str:
+        """The key of the timer that runs until the leader confirms the cluster as healthy."""
+        return f"confirm:{self.number}"
+
+    def confirm_timeout(self, deadline: float) -> float:
+        """Return `Policy.confirm_deadline` plus the time to read the database, in seconds."""
+        return deadline + self.detail.size / DISK_READ_RATE
+
+    def is_overdue(self, deadline: float, elapsed: Callable[[str], float]) -> bool:
+        """Return whether it is unconfirmed after its timeout. `elapsed` reads a timer."""
+        timeout = self.confirm_timeout(deadline)
+        return not self.confirmed and elapsed(self.confirm_timer_key) > timeout
+
 
 def detail_to_json(detail: SourceDetail) -> dict[str, str]:
     """Return a `SourceDetail` as it is stored: only the fields that are set, all as strings."""
@@ -359,25 +373,3 @@ def unit_name(member: str) -> str:
     """Return the unit name of an etcd member: `my-etcd/0` for `my-etcd-0`."""
     application, _, number = member.rpartition("-")
     return f"{application}/{number}"
-
-
-def confirmation_timer_key(generation: Generation) -> str:
-    """Return the key of the timer that runs until the leader confirms a new cluster as healthy."""
-    return f"confirm:{generation.number}"
-
-
-def confirmation_timeout(generation: Generation, deadline: float) -> float:
-    """Return `deadline` plus the time to read the generation's database, in seconds."""
-    return deadline + generation.detail.size / DISK_READ_RATE
-
-
-def is_confirmation_overdue(
-    generation: Generation | None, deadline: float, elapsed: Callable[[str], float]
-) -> bool:
-    """Return whether the generation is still unconfirmed after its timeout.
-
-    `elapsed` returns the seconds for which the timer with a given key has run.
-    """
-    if generation is None or generation.confirmed:
-        return False
-    return elapsed(confirmation_timer_key(generation)) > confirmation_timeout(generation, deadline)

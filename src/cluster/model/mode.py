@@ -45,7 +45,7 @@ class Stage(enum.Enum):
 
 
 class Operation(enum.Enum):
-    """A change that takes several hooks. `declaration` says which needs it leaves unmet.
+    """A change that takes several hooks. `actions` says which needs it leaves unmet.
 
     Only `derive` decides whether an operation is in progress. A procedure is split into two
     operations if its parts conflict with different actions. The values are stored.
@@ -163,7 +163,7 @@ def derive(
 
     `reported` has each unit's `Unit.replaced_by`. `wanted` is the stage that the options ask for.
     It counts only while nothing is stored, so no option can change a role after that.
-    `overdue` is the result of `is_confirmation_overdue`. `migrating` is whether the external CA is
+    `overdue` is the result of `Generation.is_overdue`. `migrating` is whether the external CA is
     changing. The planner does not observe that, so none of its rules may depend on it.
     `defragmenting` comes from etcd rather than from Juju, so only the planner's view has it.
     """

@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, ClassVar, NamedTuple
 import msgspec
 
 import records
-from cluster.model import generation as model_generation
 from cluster.model import versions
 from cluster.model.mode import Mode, Stage, derive
 from cluster.model.role_record import RoleRecord
@@ -610,14 +609,18 @@ class View(msgspec.Struct, frozen=True, dict=True):
             rotations=self.rotations,
             units=self.units,
             lock=self.restart_lock,
-            overdue=model_generation.is_confirmation_overdue(
-                self.generation, self.policy.confirm_deadline, self.elapsed
-            ),
+            overdue=self.is_confirm_overdue,
             defragmenting=any(member.defragmenting for member in self.etcd.members or ()),
             reported=[unit.replaced_by for unit in self.units],
             wanted=self.policy.wanted_stage,
             paused=self.policy.paused,
         )
+
+    @property
+    def is_confirm_overdue(self) -> bool:
+        """Whether a new cluster is still not confirmed as healthy after its timeout."""
+        record = self.generation
+        return record is not None and record.is_overdue(self.policy.confirm_deadline, self.elapsed)
 
     @property
     def application(self) -> str:

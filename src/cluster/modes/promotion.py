@@ -88,7 +88,7 @@ def confirm(view: View) -> Steps | None:
     match planned, view.role_record.promotion:
         case (steps.Commit(generation),), Promotion() as promotion:
             limit = restore.prepare_timeout(generation, view.policy)
-            limit += 2 * queries.confirm_timeout(generation, view.policy)
+            limit += 2 * generation.confirm_timeout(view.policy.confirm_deadline)
             expired = view.now - promotion.order.at > limit
             superseded = promotion.order.revision not in (0, generation.detail.first_revision)
             return (

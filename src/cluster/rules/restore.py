@@ -147,7 +147,7 @@ def roll_back(view: View) -> Steps | None:
     failed = [u for u in view.units if u.failure_of(generation.token)]
     silent = view.etcd.members is None and not queries.others_saw_quorum(view)
     undecided = view.etcd.held or view.initial_members_started
-    late = queries.is_confirm_overdue(view) and silent and not undecided
+    late = view.is_confirm_overdue and silent and not undecided
     if not token or not (failed or late):
         return None
     reason = (
@@ -203,14 +203,14 @@ def confirm(view: View) -> Steps | None:
     generation = view.generation
     if generation is None or generation.confirmed:
         return None
-    if view.old_members_serving and not queries.is_confirm_overdue(view):
+    if view.old_members_serving and not view.is_confirm_overdue:
         return None
     if rollback_token(view) and any(u.failure_of(generation.token) for u in view.units):
         return None
-    healthy = queries.is_confirm_overdue(view) or _initial_members_healthy(view, generation)
+    healthy = view.is_confirm_overdue or _initial_members_healthy(view, generation)
     seen = view.etcd.members is not None and healthy
     alone = generation.source is generation_model.Source.SURVIVOR
-    reported = queries.others_saw_quorum(view) and (alone or queries.is_confirm_overdue(view))
+    reported = queries.others_saw_quorum(view) and (alone or view.is_confirm_overdue)
     if not (view.initial_members_started or seen or reported):
         return None
     return (steps.Commit(structs.replace(generation, confirmed=True)),)
@@ -293,7 +293,7 @@ def hold_time_left(view: View) -> float:
     if generation is None or not generation.blocks_clients or not view.etcd.held:
         return math.inf
     limit = HOLD_TIMEOUT + generation.detail.size / queries.DISK_READ_RATE
-    return limit - view.elapsed(queries.confirm_timer_key(generation))
+    return limit - view.elapsed(generation.confirm_timer_key)
 
 
 def end_hold(view: View) -> Steps | None:

@@ -401,13 +401,13 @@ def _check_restore(view: View) -> Status | None:
         return State.RESTORING, _describe_preparation(view, proposal)
     if generation is not None and not generation.blocks_clients and view.disk.blocks_clients:
         return State.RESTORING, "Opening the restored cluster to clients"
-    if view.mode.stage is Stage.PROMOTION and queries.is_confirm_overdue(view):
+    if view.mode.stage is Stage.PROMOTION and view.is_confirm_overdue:
         return State.PROMOTION_BLOCKED, _sentences(
             "Not promoted yet: clients are still blocked",
             _reconnect_advice(view) if view.etcd.members is None else "",
             f"To try again, run {wording.action_command(view, 'promote')}",
         )
-    if generation is None or generation.confirmed or queries.is_confirm_overdue(view):
+    if generation is None or generation.confirmed or view.is_confirm_overdue:
         return None
     waiting = _describe_confirm_wait(view, generation)
     if generation.source is Source.BACKUP:
@@ -450,8 +450,8 @@ def _deadline(view: View, seconds: float) -> str:
 
 def _describe_confirm_deadline(view: View, generation: Generation) -> str:
     """Return ", at most until TIME" once the wait for confirmation is slow, and "" before."""
-    waited = view.elapsed(queries.confirm_timer_key(generation))
-    left = queries.confirm_timeout(generation, view.policy) - waited
+    waited = view.elapsed(generation.confirm_timer_key)
+    left = generation.confirm_timeout(view.policy.confirm_deadline) - waited
     return _deadline(view, left) if waited > view.policy.quorum_wait else ""
 
 
@@ -592,7 +592,7 @@ def _check_quorum(view: View) -> Status | None:
         return None
     if quorum_loss.never_served(view) and direct_switch.has_incompatible_release(view):
         return State.JOINING, direct_switch.describe_incompatible(view)
-    if quorum_loss.never_served(view) and not queries.is_confirm_overdue(view):
+    if quorum_loss.never_served(view) and not view.is_confirm_overdue:
         return State.BOOTSTRAPPING, _sentences("Bootstrapping the cluster", _firewall_advice(view))
     if status := _check_overdue_restore(view, generation):
         return status
@@ -621,7 +621,7 @@ def _check_overdue_restore(view: View, generation: Generation) -> Status | None:
     """Report a restore that has timed out but has no old data to roll back to."""
     if generation.source is not Source.BACKUP or restore.rollback_token(view):
         return None
-    if not queries.is_confirm_overdue(view) or not queries.quorum_timed_out(view):
+    if not view.is_confirm_overdue or not queries.quorum_timed_out(view):
         return None
     token = generation.token
     advice = _reconnect_advice(view)
@@ -687,7 +687,7 @@ def _describe_cluster(view: View) -> Status:
     starting = [
         wording.member_label(m) for m in queries.voters(view) if not (m.healthy or m.clock_ahead)
     ]
-    if starting and quorum_loss.never_served(view) and not queries.is_confirm_overdue(view):
+    if starting and quorum_loss.never_served(view) and not view.is_confirm_overdue:
         return State.BOOTSTRAPPING, (
             f"Bootstrapping the cluster. Waiting for {wording.join_names(starting)} to start"
         )

@@ -23,6 +23,7 @@ _MIB = 1 << 20
 _GIB = 1 << 30
 _OLDEST = (3, 4)  # the first version with learners
 _BY_SNAPSHOT = "Migrate with a snapshot instead"
+_Result = tuple[bool, str]  # see `Precondition`
 _PORT_OK = "This unit reaches every member, and they trust each other's certificates"
 
 
@@ -89,154 +90,125 @@ class Precondition(NamedTuple):
 
 def check_all(old: OldCluster, unit: Joiner) -> list[Precondition]:
     """Return every precondition, with those first that may be the cause of others."""
-    return [
-        _check_owner(old, unit),
-        _check_members(old),
-        _check_client_ports(old),
-        _check_peer_ports(old),
-        _check_authentication(old),
-        _check_alarms(old),
-        _check_release(old, unit),
-        _check_v2_data(old),
-        _check_quota(old, unit),
-        _check_disk(old, unit),
-    ]
+    results = {
+        "owner": _check_owner(old, unit),
+        "members": _check_members(old),
+        "client-port": _check_client_ports(old),
+        "peer-port": _check_peer_ports(old),
+        "authentication": _check_authentication(old),
+        "alarms": _check_alarms(old),
+        "release": _check_release(old, unit),
+        "v2-data": _check_v2_data(old),
+        "quota": _check_quota(old, unit),
+        "disk": _check_disk(old, unit),
+    }
+    return [Precondition(name, *result) for name, result in results.items()]
 
 
-def _check_owner(old: OldCluster, unit: Joiner) -> Precondition:
+def _check_owner(old: OldCluster, unit: Joiner) -> _Result:
     if old.managed:
-        message = f"Another application of this charm manages this cluster. {_BY_SNAPSHOT}"
-        return Precondition("owner", False, message)
+        return False, f"Another application of this charm manages this cluster. {_BY_SNAPSHOT}"
     ours = re.compile(rf"{re.escape(generation.member_name(unit.application))}-[0-9]+")
     if same := [m.name for m in old.members if ours.fullmatch(m.name)]:
-        return Precondition(
-            "owner",
-            False,
+        return False, (
             f"The old member {same[0]} has a name that this application uses for its own members. "
-            "Deploy the charm under another application name",
+            "Deploy the charm under another application name"
         )
-    return Precondition("owner", True, "No application of this charm manages the cluster")
+    return True, "No application of this charm manages the cluster"
 
 
-def _check_members(old: OldCluster) -> Precondition:
+def _check_members(old: OldCluster) -> _Result:
     for member in old.members:
         label = wording.member_label(member)
         if member.learner or not member.name:
-            message = f"{label} has not finished joining. Let it finish, or remove it"
-            return Precondition("members", False, message)
+            return False, f"{label} has not finished joining. Let it finish, or remove it"
         urls = (*member.peer_urls, *member.client_urls[:1])
         if plain := [url for url in urls if not url.startswith("https:")]:
-            return Precondition(
-                "members", False, f"{label} has no TLS at {plain[0]}. {_BY_SNAPSHOT}"
-            )
+            return False, f"{label} has no TLS at {plain[0]}. {_BY_SNAPSHOT}"
         if member.diverged or not (member.healthy or member.id in old.client_errors):
-            message = f"{label} is unhealthy. Repair it, or remove it from the cluster"
-            return Precondition("members", False, message)
-    return Precondition("members", True, "All members are voters, and use TLS")
+            return False, f"{label} is unhealthy. Repair it, or remove it from the cluster"
+    return True, "All members are voters, and use TLS"
 
 
 def _first_error(old: OldCluster, errors: Mapping[int, str]) -> tuple[str, str]:
     return next(((m.name, errors[m.id]) for m in old.members if m.id in errors), ("", ""))
 
 
-def _check_client_ports(old: OldCluster) -> Precondition:
+def _check_client_ports(old: OldCluster) -> _Result:
     name, error = _first_error(old, old.client_errors)
     if error:
-        return Precondition(
-            "client-port",
-            False,
+        return False, (
             f"Cannot use the client port of {name}: {error}. Start the member, or allow this "
-            "unit to reach the URL that it advertises",
+            "unit to reach the URL that it advertises"
         )
-    return Precondition("client-port", True, _PORT_OK)
+    return True, _PORT_OK
 
 
-def _check_peer_ports(old: OldCluster) -> Precondition:
+def _check_peer_ports(old: OldCluster) -> _Result:
     name, error = _first_error(old, old.peer_errors)
     if error:
-        return Precondition("peer-port", False, f"Cannot use the peer port of {name}: {error}")
-    return Precondition("peer-port", True, _PORT_OK)
+        return False, f"Cannot use the peer port of {name}: {error}"
+    return True, _PORT_OK
 
 
-def _check_authentication(old: OldCluster) -> Precondition:
+def _check_authentication(old: OldCluster) -> _Result:
     if old.root_error:
-        return Precondition(
-            "authentication",
-            False,
+        return False, (
             f"The client certificate lacks the role root: {old.root_error}. Supply ca-key, or a "
-            "client-cert for the user root. The old members need --client-cert-auth",
+            "client-cert for the user root. The old members need --client-cert-auth"
         )
-    return Precondition(
-        "authentication", True, "On, with root access" if old.authentication else "Off"
-    )
+    return True, "On, with root access" if old.authentication else "Off"
 
 
-def _check_alarms(old: OldCluster) -> Precondition:
+def _check_alarms(old: OldCluster) -> _Result:
     if kinds := sorted({alarm.kind for alarm in old.alarms}):
-        return Precondition(
-            "alarms",
-            False,
+        return False, (
             f"The old cluster has a {wording.join_names(kinds)} alarm. Fix its cause, then run "
-            "`etcdctl alarm disarm`",
+            "`etcdctl alarm disarm`"
         )
-    return Precondition("alarms", True, "No alarm is armed")
+    return True, "No alarm is armed"
 
 
-def _check_release(old: OldCluster, unit: Joiner) -> Precondition:
+def _check_release(old: OldCluster, unit: Joiner) -> _Result:
     found = [versions.dotted(minor) for minor in old.minors]
     if len(found) != 1:
         running = wording.join_names(found) if found else "no known version"
-        message = f"The old members run etcd {running}. Bring them all to one minor version"
-        return Precondition("release", False, message)
+        return False, f"The old members run etcd {running}. Bring them all to one minor version"
     if old.minors[0] < _OLDEST:
-        message = f"etcd {found[0]} has no learners. Upgrade it to 3.4, or restore a snapshot"
-        return Precondition("release", False, message)
+        return False, f"etcd {found[0]} has no learners. Upgrade it to 3.4, or restore a snapshot"
     if release := rules.matching_release(unit.releases, found[0]):
-        return Precondition(
-            "release", True, f"The units join with etcd {release.partition('-')[0]}"
-        )
-    return Precondition(
-        "release",
-        False,
+        return True, f"The units join with etcd {release.partition('-')[0]}"
+    return False, (
         f"The units must join with etcd {found[0]}, which this unit does not have. Attach such a "
         f"release with `juju attach-resource {unit.application} etcd=FILE`, or set "
-        "etcd-source=package if the distribution has one",
+        "etcd-source=package if the distribution has one"
     )
 
 
-def _check_v2_data(old: OldCluster) -> Precondition:
+def _check_v2_data(old: OldCluster) -> _Result:
     if old.v2_keys:
-        return Precondition(
-            "v2-data",
-            False,
+        return False, (
             f"The old cluster has etcd 2 keys ({', '.join(old.v2_keys[:3])}), which this charm "
             "does not serve. Move their clients to the v3 API, then delete the keys with "
-            "`ETCDCTL_API=2 etcdctl rm --recursive KEY`",
+            "`ETCDCTL_API=2 etcdctl rm --recursive KEY`"
         )
     hidden = "The etcd 2 API is off. `pre-upgrade-check` finds any keys that it has left behind"
-    return Precondition(
-        "v2-data", True, hidden if old.v2_keys is None else "There are no etcd 2 keys"
-    )
+    return True, hidden if old.v2_keys is None else "There are no etcd 2 keys"
 
 
-def _check_quota(old: OldCluster, unit: Joiner) -> Precondition:
+def _check_quota(old: OldCluster, unit: Joiner) -> _Result:
     """Require the old quota, because one member's NOSPACE alarm blocks all members' writes."""
     needed = old.quota or math.ceil(old.size * 1.25 / _GIB) * _GIB
     if unit.quota < needed:
-        return Precondition(
-            "quota",
-            False,
+        return False, (
             f"This application's quota is below the old cluster's {needed // _MIB} MiB. Run "
-            f"`juju config {unit.application} quota-backend-bytes={needed}`",
+            f"`juju config {unit.application} quota-backend-bytes={needed}`"
         )
-    return Precondition(
-        "quota", True, f"{old.size // _MIB} MiB of {unit.quota // _MIB} MiB are in use"
-    )
+    return True, f"{old.size // _MIB} MiB of {unit.quota // _MIB} MiB are in use"
 
 
-def _check_disk(old: OldCluster, unit: Joiner) -> Precondition:
+def _check_disk(old: OldCluster, unit: Joiner) -> _Result:
     needed = math.ceil(DISK_COPIES * old.size / _MIB) + 256  # The log needs room too.
     if unit.free_bytes < needed * _MIB:
-        message = f"The data disk needs {needed} MiB free. Free some space, or attach storage"
-        return Precondition("disk", False, message)
-    return Precondition("disk", True, f"The data disk has the {needed} MiB that are needed")
+        return False, f"The data disk needs {needed} MiB free. Free some space, or attach storage"
+    return True, f"The data disk has the {needed} MiB that are needed"

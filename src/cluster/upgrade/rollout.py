@@ -47,6 +47,11 @@ def current_record(view: View) -> Upgrade | None:
     return structs.replace(record, phase=Phase.FAILED, reason=record.reason or _REPLACED)
 
 
+def running_record(view: View) -> Upgrade | None:
+    """Return the record of the upgrade in progress, or None if there is none."""
+    return view.upgrade if view.upgrade and view.upgrade.is_running_on(view.generation) else None
+
+
 def _was_tried(record: Upgrade | None, release: str) -> bool:
     """Return whether the last upgrade was to this release and was not interrupted by a restore."""
     return record is not None and record.to == release and record.reason != _REPLACED
@@ -125,8 +130,8 @@ def due_release(view: View) -> str:
     the restart lock for those options while the cluster was unhealthy, and an upgrade needs a
     healthy cluster.
     """
-    record = current_record(view)
-    if record is None or not record.phase.in_progress or record.paused:
+    record = running_record(view)
+    if record is None or record.paused:
         return ""
     own = queries.own_unit(view)
     if (
@@ -161,9 +166,9 @@ def restart_order(view: View, units: list[Unit]) -> list[Unit]:
     Units with a new address or new options precede all others, because the cluster may be
     unhealthy until they have restarted.
     """
-    record = current_record(view)
+    record = running_record(view)
     lead = view.etcd.leader
-    if record is None or not record.phase.in_progress:
+    if record is None:
         return units
     units = sorted(units, key=lambda u: lead is not None and u.member_id == lead)
     if record.phase is Phase.RETURNING:
@@ -181,8 +186,8 @@ def settles_in(view: View) -> float:
 
     Return infinity if no such pause is running.
     """
-    record = current_record(view)
-    if record is None or not record.phase.in_progress or not preflight.all_healthy(view):
+    record = running_record(view)
+    if record is None or not preflight.all_healthy(view):
         return math.inf
     left = SETTLE_TIME - view.elapsed(healthy_timer_key(view))
     return left if left > 0 else math.inf
@@ -212,8 +217,8 @@ def preparation_timer_key(record: Upgrade) -> str:
 
 def timer_keys(view: View) -> tuple[str, ...]:
     """Return the keys of the upgrade's timers that should be running; see `Plan.timers`."""
-    record = current_record(view)
-    if record is None or not record.phase.in_progress:
+    record = running_record(view)
+    if record is None:
         return ()
     keys = [healthy_timer_key(view)] if preflight.all_healthy(view) else []
     if record.phase in (Phase.CHECKING, Phase.DOWNGRADING_STORAGE):
@@ -228,12 +233,7 @@ def needs_polling(view: View) -> bool:
 
     Only the Juju leader and the unit that holds the restart lock poll.
     """
-    record = current_record(view)
-    return (
-        record is not None
-        and record.phase.in_progress
-        and (view.leader or view.restart_lock.unit == view.me)
-    )
+    return running_record(view) is not None and (view.leader or view.restart_lock.unit == view.me)
 
 
 def new_record(view: View) -> Upgrade:
@@ -255,7 +255,7 @@ def begin(view: View) -> Steps | None:
     """
     record = current_record(view)
     staged = preflight.staged_release(view)
-    if not staged or (record is not None and record.phase.in_progress):
+    if not staged or running_record(view):
         return None
     new = new_record(view)
     if _was_tried(record, new.to) or (new.goal and staged not in view.releases.bundled):
@@ -319,10 +319,8 @@ def cancel_downgrade(view: View) -> Steps | None:
 
 def _wants_downgrade_mode(view: View) -> bool:
     """Return whether the upgrade record requires etcd's downgrade mode."""
-    record = current_record(view)
-    if record is None or not record.phase.in_progress:
-        return False
-    return record.is_downgrade and record.phase is not Phase.CHECKING
+    record = running_record(view)
+    return record is not None and record.is_downgrade and record.phase is not Phase.CHECKING
 
 
 def blocks_joining(view: View) -> bool:
@@ -470,8 +468,8 @@ def _is_not_up(view: View) -> bool:
 
 def describe_progress(view: View) -> str:
     """Return the status message of an upgrade in progress, or "" if there is none."""
-    record = current_record(view)
-    if record is None or not record.phase.in_progress:
+    record = running_record(view)
+    if record is None:
         return ""
     units = preflight.upgrade_units(view)
     to = upgrade_record.version_of(record.to)

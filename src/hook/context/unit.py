@@ -166,9 +166,7 @@ class Node(msgspec.Struct, frozen=True, dict=True):
             rotations=peers.rotations(),
             units=units,
             lock=peers.restart_lock(),
-            overdue=generation.is_confirmation_overdue(
-                record, policy.confirm_deadline, self._elapsed
-            ),
+            overdue=bool(record and record.is_overdue(policy.confirm_deadline, self._elapsed)),
             migrating=any(not ca.trusted or ca.unused_since for ca in cas),
             reported=[unit.replaced_by for unit in units],
             wanted=policy.wanted_stage,

@@ -13,7 +13,6 @@ from msgspec import structs
 import errors
 from cluster import plan
 from cluster.analysis import join_limits, queries, unit_report, wording
-from cluster.analysis.unit_report import LocalFacts
 from cluster.model import generation, versions
 from cluster.model.view import Disk, Etcd, Fault, Member, Service, View
 from cluster.rules import alarms, bootstrap
@@ -358,7 +357,6 @@ def _publish_unit_state(
     node: PreparedNode, etcd: Etcd, disk: Disk, releases: Releases, takeover: Failure | None = None
 ) -> None:
     """Publish what was just observed to the unit databag. `unit_report` decides the content."""
-    proposal = node.peers.proposal()
     committed = node.peers.generation()
     voters = unit_report.observed_voters(
         etcd, committed, node.peers.units(), node.local_state.known_voters()
@@ -366,34 +364,29 @@ def _publish_unit_state(
     node.local_state.save_known_voters(voters)
     if join_limits.has_joined(etcd):
         node.local_state.clear_joins()
-    began = (
-        node.local_state.read_timers().get(queries.no_quorum_timer_key(committed))
-        if committed
-        else None
-    )
+    if node.ready:
+        node.state.update_me(peer_url=node.peer_url, client_url=node.client_url)
     rotations = node.peers.rotations()
+    zone = untrusted.printable(os.environ.get("JUJU_AVAILABILITY_ZONE", ""), 100)
+    node.state.update_me(
+        joins=node.local_state.count_joins(),
+        options=_running_options(node, etcd),
+        cut_off=_is_cut_off(node, etcd),
+        presented_cas=trust_state.signing_cas(node.certificates, rotations),
+        hung_restarts=local_state.count_hung_restarts(),
+        zone=zone or node.state.me.zone,
+        takeover=takeover,
+    )
     node.state.me = unit_report.describe_unit(
         node.state.me,
         etcd,
         disk,
-        LocalFacts(
-            voters,
-            peer_url=node.peer_url if node.ready else None,
-            client_url=node.client_url if node.ready else None,
-            joins=node.local_state.count_joins(),
-            options=_running_options(node, etcd),
-            cut_off=_is_cut_off(node, etcd),
-            waited=0.0 if began is None else time.time() - began,
-            releases=releases,
-            trusted_cas=trust_state.trusted_cas(node.certificates, rotations),
-            presented_cas=trust_state.signing_cas(node.certificates, rotations),
-            hung_restarts=local_state.count_hung_restarts(),
-            zone=untrusted.printable(os.environ.get("JUJU_AVAILABILITY_ZONE", ""), 100),
-            takeover=takeover,
-        ),
+        voters,
         committed=committed,
-        proposal=proposal,
-        quorum_wait=node.settings.policy.quorum_wait,
+        proposal=node.peers.proposal(),
+        releases=releases,
+        trusted_cas=trust_state.trusted_cas(node.certificates, rotations),
+        timed_out=packet_loss.has_waited_for_quorum(node),
     )
     node.peers.publish(node.state.me)
 

@@ -42,7 +42,7 @@ def add_findings(node: Node, etcd: Etcd) -> Etcd:
 def _is_suspect(node: Node, etcd: Etcd, unit: Unit) -> bool:
     """Return whether lost packets between this unit and `unit` could explain what was observed."""
     if etcd.members is None:
-        return etcd.fault is Fault.HUNG or _has_waited_for_quorum(node)
+        return etcd.fault is Fault.HUNG or has_waited_for_quorum(node)
     return any(
         member.id == etcd.local_id
         or (
@@ -54,7 +54,8 @@ def _is_suspect(node: Node, etcd: Etcd, unit: Unit) -> bool:
     )
 
 
-def _has_waited_for_quorum(node: Node) -> bool:
+def has_waited_for_quorum(node: Node) -> bool:
+    """Return whether no quorum has responded for `Policy.quorum_wait`."""
     record = node.peers.generation()
     timers = node.local_state.read_timers()
     began = timers.get(queries.no_quorum_timer_key(record)) if record else None

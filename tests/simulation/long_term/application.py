@@ -295,15 +295,16 @@ class Application:
         peers, record, rotations = node.peers, node.peers.generation(), node.peers.rotations()
         etcd = self._etcd(member) if record else view.Etcd(view.Service.STOPPED)
         disk = view.Disk(record.token, member=node.member) if record else view.Disk()
-        facts = unit_report.LocalFacts(
-            view.KnownVoters(),
-            node.peer_url,
-            node.client_url,
-            trusted_cas=trust_state.trusted_cas(member.disk, rotations),
+        node.state.update_me(
+            peer_url=node.peer_url,
+            client_url=node.client_url,
             presented_cas=trust_state.signing_cas(member.disk, rotations),
         )
         node.state.me = unit_report.describe_unit(
-            node.state.me, etcd, disk, facts, committed=record, proposal=None, quorum_wait=60
+            *(node.state.me, etcd, disk, view.KnownVoters()),
+            committed=record,
+            proposal=None,
+            trusted_cas=trust_state.trusted_cas(member.disk, rotations),
         )
         peers.publish(node.state.me)
         return view.View(

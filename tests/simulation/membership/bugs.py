@@ -212,7 +212,7 @@ def _lost_by_silence(view: View) -> bool:
     generation = view.generation
     if generation is None or view.etcd.members is not None or view.proposal is not None:
         return False
-    settled = generation.confirmed or queries.is_confirm_overdue(view)
+    settled = generation.confirmed or view.is_confirm_overdue
     return settled and not any(queries.has_committed_data(view, u) for u in view.units)
 
 

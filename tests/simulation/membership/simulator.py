@@ -37,7 +37,6 @@ from cluster.analysis import (
     revision_bump,
     unit_report,
 )
-from cluster.analysis.unit_report import LocalFacts
 from cluster.leadership import Leadership
 from cluster.model import generation, rotation_record, steps, upgrade_record, versions
 from cluster.model.generation import Generation, InitialMember, LocalFile, SourceDetail
@@ -834,19 +833,28 @@ class World:
         on_volume = machine.current.number if machine.current else 0
         started = max(hook.me.last_started, machine.last_started, on_volume)
         ahead = data_gate.find_ahead(generation, started, machine.last_served())
-        if ahead != hook.me.ahead:
-            hook.me = replace(hook.me, ahead=ahead)
+        hook.me = replace(
+            hook.me,
+            ahead=ahead,
+            peer_url=url or hook.me.peer_url,
+            client_url=url or hook.me.client_url,
+            joins=joins,
+            presented_cas=shows,
+            hung_restarts=self.recent_restarts(machine),
+            options="",
+            cut_off=False,
+            takeover=None,
+        )
         hook.me = unit_report.describe_unit(
             hook.me,
             etcd,
             disk,
-            LocalFacts(
-                *(machine.seen, url, url, joins, "", False, waited, releases, believes, shows),
-                hung_restarts=self.recent_restarts(machine),
-            ),
+            machine.seen,
             committed=generation,
             proposal=hook.proposal,
-            quorum_wait=self.policy.quorum_wait,
+            releases=releases,
+            trusted_cas=believes,
+            timed_out=waited > self.policy.quorum_wait,
         )
 
     def recent_restarts(self, machine: Machine) -> int:

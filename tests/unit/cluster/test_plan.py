@@ -1402,10 +1402,9 @@ class TestVoterList:
             outdated,
             etcd(0, 0, 1, 2),
             Disk(token="one", prepared=("two",)),
-            unit_report.LocalFacts(KnownVoters(voters, "one")),
+            KnownVoters(voters, "one"),
             committed=record(0, 1, 2),
             proposal=proposal,
-            quorum_wait=60,
         )
 
         def must_wait(first: Unit) -> bool:
@@ -1584,7 +1583,7 @@ def test_large_survivor_database_extends_confirmation_timeout(started: bool) -> 
     (step,) = planner.plan(v).steps
     assert isinstance(step, steps.Propose) and step.proposal is not None
     committed = replace(step.proposal, detail=replace(step.proposal.detail, previous_token="one"))
-    since = ((queries.confirm_timer_key(committed), v.now - 600),)
+    since = ((committed.confirm_timer_key, v.now - 600),)
     starting = view(units=units, generation=committed, etcd=silent(), timers=since)
     assert "Commit" not in do(starting)
 

@@ -60,10 +60,9 @@ def test_members_from_etcds_tools_keep_the_databag_readable(listed):
     seen = etcd(0, *listed)
     voters = unit_report.observed_voters(seen, view().generation, view().units, KnownVoters())
     report = unit_report.describe_unit(
-        *(Unit("etcd/0"), seen, Disk(token="one"), unit_report.LocalFacts(voters)),
+        *(Unit("etcd/0"), seen, Disk(token="one"), voters),
         committed=view().generation,
         proposal=None,
-        quorum_wait=60,
     )
     assert schema.decode_unit("etcd/0", {"unit": schema.encode_unit(report)}) == report
 

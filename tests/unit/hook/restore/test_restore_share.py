@@ -9,7 +9,6 @@ import pytest
 
 import errors
 from backup.restore import peer_transfer
-from cluster.analysis import queries
 from cluster.model import generation
 from cluster.model.generation import (
     Generation,
@@ -52,7 +51,7 @@ def served(monkeypatch):
 
 def node(tmp_path, monkeypatch, proposal=None, committed=None, unit="etcd/0", began=0.0):
     """Return a unit that sees these generation records."""
-    clocks = {queries.confirm_timer_key(committed): began} if committed and began else {}
+    clocks = {committed.confirm_timer_key: began} if committed and began else {}
     monkeypatch.setattr(LocalState, "read_timers", lambda _: clocks)
     peers = fake_unit.Peers(unit, committed, proposal, address="fd00::1", bind="fd00::2")
     return fake_unit.create(tmp_path, peers)
