@@ -117,4 +117,5 @@ class PinnedClient(Participant):
             self._send()
 
     def check(self) -> None:
+        assert "tls-ca" in self._relation.app, f"no answer: {self.app.leader.status}"
         self.app.connect(self._relation.app["tls-ca"].encode(), self._cert, "app")

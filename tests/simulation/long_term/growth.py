@@ -60,4 +60,6 @@ class Sizes(Participant):
             assert max(map(len, secret.latest_content.values())) < 6000  # 8 KiB in base64
         for member in self.app.members:
             assert len(str(self.app.peer.units[member.number])) < 5000
-            assert len(list((member.folder / "tls").iterdir())) < 20
+            names = sorted(path.name for path in (member.folder / "tls").iterdir())
+            # Each of five certificates has a link and two versions.
+            assert len(names) <= 5 * 3 + 8, " ".join(names)

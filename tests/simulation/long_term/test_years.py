@@ -44,6 +44,7 @@ def test_three_units_last_twelve_years(tmp_path, monkeypatch, external):
     # One of the two spans the renewal of the CAs, and the other that of EasyRSA's certificates.
     early, late = choose(0.9, 1.4), choose(7.3, 7.9)
     paused, off = (late, early) if external else (early, late)
+    world.primary.options["authentication"] = True  # A `db` client keeps it from being automatic.
     world.add(*[EasyRsa()] * external, DbClient(), PinnedClient())
     world.add(TarballClient("alice", 365), TarballClient("bob", 3650), Prometheus("monitor", 900))
     world.add(
