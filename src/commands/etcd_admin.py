@@ -202,11 +202,12 @@ def _confirm_restore(params: dict[str, Any], seconds: float) -> dict[str, Any]:
 def _recover(_: AdminHost, unit: str, confirm: bool) -> CommandResult:
     """Rebuild the cluster from one unit's data after quorum loss."""
     results = _ask_charm({"action": "recover", "unit": unit, "confirm": confirm}, _CHARM_TIMEOUT)
-    lines = [f"{name}: {held}" for name, held in results["disks"].items()]
+    lines = [f"{name}: {held}" for name, held in results.get("disks", {}).items()]
     lines.append(results["message"])
-    if "run" in results:
-        chosen = results["run"].partition(" unit=")[2].split()[0]
-        results["run"] = f"sudo etcd-admin recover --unit {chosen} --confirm"
+    # The charm may suggest a restore instead, which its message explains.
+    if found := re.search(r" recover( unit=\S+)? confirm=true", results.get("run", "")):
+        named = (found[1] or "").replace(" unit=", " --unit ")
+        results["run"] = f"sudo etcd-admin recover{named} --confirm"
         lines.append(f"Nothing was changed. To recover, run: {results['run']}")
     return CommandResult("\n".join(lines), results)
 

@@ -223,6 +223,7 @@ def test_recover_skips_replaced_or_damaged_data(
     A restored cluster starts at the first raft term, so the replaced data would otherwise win.
     """
     monkeypatch.setattr(service, "DATA_ROOT", tmp_path)
+    monkeypatch.setattr(recover_preview, "damage_warning", lambda *_: "")
     found = Disk("two", facts=DiskFacts(2, 90, 4000))
     monkeypatch.setattr(DataRoot, "inspect_disk", lambda *_, **__: found)
     initial_members = (InitialMember("etcd/0", "https://198.18.0.10:2380"),)
@@ -236,7 +237,8 @@ def test_recover_skips_replaced_or_damaged_data(
     asked = context.on.action("recover", params={"unit": "", "confirm": False})
     context.run(asked, testing.State(relations={relation}, leader=True))
     assert context.action_results is not None
-    assert context.action_results["run"] == "juju run etcd/0 recover unit=etcd/0 confirm=true"
+    assert "uses the data of etcd/0" in context.action_results["message"]
+    assert context.action_results["run"] == "juju run etcd/0 recover confirm=true"
     assert ("etcd-1" in context.action_results["disks"]) == (other["token"] == "two")
 
 
@@ -257,6 +259,7 @@ def test_recover_preview_says_that_another_chosen_unit_must_run(
     context.run(asked, testing.State(relations={relation}, leader=True))
     message = context.action_results["message"]
     assert (f"The machine of {unit} must be running" in message) == (unit == "etcd/1")
+    assert f"recover unit={unit} confirm=true" in context.action_results["run"]
 
 
 def test_recover_does_not_choose_a_dead_units_disk(context, monkeypatch, tmp_path):
@@ -301,6 +304,8 @@ def test_recover_stops_before_an_avoidable_loss(
     before = testing.State(relations={relation}, leader=True)
     context.run(context.on.action("recover"), before)
     assert ("restore time=latest dry-run=true" in context.action_results["run"]) == (reach == 41)
+    # Without unit=, the command checks again. That matters if the backups could not be read.
+    assert ("unit=" in context.action_results["run"]) == bool(damage)
     params = {"confirm": True}
     if refusal:
         with pytest.raises(testing.ActionFailed, match=refusal):

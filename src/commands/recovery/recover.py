@@ -59,6 +59,10 @@ class _Survivors(msgspec.Struct, frozen=True):
     down: set[str]
     full: set[str]
 
+    def has_newer_down(self, chosen: str) -> bool:
+        """Return whether a unit that is down has newer usable data than the chosen unit."""
+        return any(self.disks[unit] > self.disks[chosen] for unit in self.down - self.broken)
+
 
 @registry.action("recover")
 def _recover(host: ActionHost, unit: str, confirm: bool) -> dict[str, Any]:
@@ -76,17 +80,21 @@ def _recover(host: ActionHost, unit: str, confirm: bool) -> dict[str, Any]:
     else:
         _check_no_disk_is_full(survivors)
         chosen = _choose_newest(survivors)
-        if confirm:
-            _check_none_is_newer(node, survivors, chosen)
-            _check_loses_least(host, chosen, survivors.disks[chosen])
 
-    loss = _describe_loss(node, survivors, chosen)
+    disk = survivors.disks[chosen]
+    damage = recover_preview.damage_warning(node, chosen, disk)
+    loss = _describe_loss(survivors, chosen, damage)
     if confirm:
+        if not unit.strip():
+            _check_loses_least(host, survivors, chosen, damage)
         _start(host, chosen)
         started = f"The recovery from {chosen} has started. Follow it in juju status"
         results = {"message": f"{started}\n{loss}"}
     else:
-        results = _preview(host, chosen, survivors.disks[chosen], loss)
+        # `unit=` turns off `_check_loses_least`, and newer data can appear after a preview. So the
+        # command has it only if the operator gave it, or if the preview shows why it is needed.
+        names_unit = bool(unit.strip() or damage) or survivors.has_newer_down(chosen)
+        results = _preview(host, chosen, disk, loss, names_unit=names_unit)
     return {"disks": _summarize_disks(survivors.disks), **results}
 
 
@@ -147,30 +155,23 @@ def _check_no_disk_is_full(survivors: _Survivors) -> None:
         )
 
 
-def _check_none_is_newer(node: Node, survivors: _Survivors, chosen: str) -> None:
-    """Raise `ActionError` if a unit that is down has newer usable data than the chosen unit."""
-    disks = survivors.disks
-    if any(disks[unit] > disks[chosen] for unit in survivors.down - survivors.broken):
-        down = recover_preview.describe_down(sorted(survivors.down))
-        raise ActionError(
-            f"{down}. It has newer data than {chosen}. Nothing was changed. For the choices, run "
-            f"{juju_run.quoted(node.unit, 'recover')}"
-        )
-
-
-def _check_loses_least(host: ActionHost, chosen: str, disk: DiskFacts) -> None:
-    """Raise `ActionError` if the data that the charm chose is older than the backups, or unsound.
+def _check_loses_least(host: ActionHost, survivors: _Survivors, chosen: str, damage: str) -> None:
+    """Raise `ActionError` if the data that the charm chose is unsound, or is not the newest.
 
     A remote that cannot be read stops nothing, because it may be lost with the other members.
     """
+    choices = f"For the choices, run {juju_run.quoted(host.node.unit, 'recover')}"
+    if survivors.has_newer_down(chosen):
+        down = recover_preview.describe_down(sorted(survivors.down))
+        raise ActionError(
+            f"{down}. It has newer data than {chosen}. Nothing was changed. {choices}"
+        )
+    disk = survivors.disks[chosen]
     reach = _find_newer_backup(host) or 0
     if reach > disk.revision:
         raise ActionError(f"Nothing was changed. {_describe_newer(host, chosen, disk, reach)}")
-    if damage := recover_preview.damage_warning(host.node, chosen, disk):
-        raise ActionError(
-            f"Nothing was changed. {damage}. For the choices, run "
-            f"{juju_run.quoted(host.node.unit, 'recover')}"
-        )
+    if damage:
+        raise ActionError(f"Nothing was changed. {damage}. {choices}")
 
 
 def _describe_newer(host: ActionHost, chosen: str, disk: DiskFacts, reach: int) -> str:
@@ -184,10 +185,9 @@ def _describe_newer(host: ActionHost, chosen: str, disk: DiskFacts, reach: int) 
     )
 
 
-def _describe_loss(node: Node, survivors: _Survivors, chosen: str) -> str:
+def _describe_loss(survivors: _Survivors, chosen: str, damage: str) -> str:
     """Return which units are down, any damage to the chosen data, and which writes are lost."""
     down = recover_preview.describe_down(sorted(survivors.down)) if survivors.down else ""
-    damage = recover_preview.damage_warning(node, chosen, survivors.disks[chosen])
     loss = recover_preview.describe_loss(chosen, survivors.disks, survivors.unreported)
     return "\n".join(filter(None, (damage, down, loss)))
 
@@ -200,11 +200,14 @@ def _summarize_disks(disks: Mapping[str, DiskFacts]) -> dict[str, str]:
     }
 
 
-def _preview(host: ActionHost, chosen: str, disk: DiskFacts, loss: str) -> dict[str, Any]:
+def _preview(
+    host: ActionHost, chosen: str, disk: DiskFacts, loss: str, *, names_unit: bool
+) -> dict[str, Any]:
     """Return the results that describe the recovery, and the command that loses least."""
     node = host.node
     members, advice = recover_preview.check_other_members(node, chosen)
-    command = juju_run.command(node.unit, f"recover unit={chosen} confirm=true")
+    action = f"recover unit={chosen} confirm=true" if names_unit else "recover confirm=true"
+    command = juju_run.command(node.unit, action)
     reach = _find_newer_backup(host)
     backups = _BACKUPS_UNKNOWN if reach is None else ""
     if reach and reach > disk.revision:

@@ -314,10 +314,11 @@ class Cluster:
     def recover(self) -> int:
         """Preview and then confirm `recover`. Return the revision that it promised to keep."""
         output = self.run("recover").results
-        *command, of, confirm = shlex.split(output["run"])
-        assert (command[:2], command[3], confirm) == (["juju", "run"], "recover", "confirm=true")
-        unit = of.removeprefix("unit=")
-        self.juju.run(command[2], "recover", {"unit": unit, "confirm": True}, wait=120)
+        _, _, leader, action, *named, confirm = shlex.split(output["run"])
+        assert (action, confirm) == ("recover", "confirm=true")
+        params = dict(each.split("=") for each in named)
+        done = self.juju.run(leader, "recover", {**params, "confirm": True}, wait=120).results
+        unit = done["message"].removeprefix("The recovery from ").split()[0]
         return int(output["disks"][unit.replace("/", "-")].split(",")[0].removeprefix("revision "))
 
     def failed_hooks(self) -> list[str]:

@@ -61,7 +61,7 @@ def test_recover_preview_chooses_the_survivor(cluster: Cluster, shell: Shell):
     survivor = cluster.leader()
     lost = [unit for unit in cluster.units() if unit != survivor]
     cluster.kill(*lost)
-    shell.repeat(find_preview("recover"), rf"unit={survivor}\s+confirm=true")
+    shell.repeat(find_preview("recover"), rf"(?s)data of {survivor},.*recover confirm=true")
     cluster.start(*lost)
     assert cluster.wait_healthy(3).get("/app/config") == "second"
 

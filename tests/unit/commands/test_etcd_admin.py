@@ -260,3 +260,20 @@ def test_invalid_argument_is_rejected(typed, capsys):
     with pytest.raises(SystemExit):
         etcd_admin.build_parser().parse_args(typed.split())
     assert "etcd-admin" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("suggested", "shown"),
+    [
+        ("recover confirm=true", "sudo etcd-admin recover --confirm"),
+        ("recover unit=etcd/1 confirm=true", "sudo etcd-admin recover --unit etcd/1 --confirm"),
+        ("restore time=latest dry-run=true", "juju run etcd/0 restore time=latest dry-run=true"),
+        ("", None),  # Juju's records were updated. That result has no `disks` either.
+    ],
+)
+def test_recover_passes_on_the_charms_suggestion(monkeypatch, suggested, shown):
+    preview = {"disks": {}, "run": f"juju run etcd/0 {suggested}"} if suggested else {}
+    monkeypatch.setattr(etcd_admin, "_ask_charm", lambda *_: {"message": "text", **preview})
+    monkeypatch.setattr(AdminConfig, "read", lambda: AdminConfig(()))
+    result = etcd_admin._run_command(etcd_admin.build_parser().parse_args(["recover"]))
+    assert result.data.get("run") == shown
