@@ -163,6 +163,17 @@ class History(Events):
         same_users = data and (data.auth == cluster.auth or not cluster.auth.enabled)
         return bool(same_users) and data.state is cluster.head
 
+    def _passes_over_owner(self) -> bool:
+        """Return whether the last restore went back to a predecessor of the folder's owner.
+
+        That gives no right to the owner's own backups, so the operator must take the folder over.
+        """
+        world = self.world
+        source = world.snapshots.get(world.app.restored.detail.id)
+        stored = invariants.read_folder(world).backups.values()
+        later = {each.deployment for each in stored} - {world.app.deployment}
+        return source is not None and source.deployment < max(later, default=0)
+
     def find_problem(self) -> str:
         """Return what any unit reports, or else what the backups lack."""
         world, app = self.world, self.world.app
@@ -172,7 +183,7 @@ class History(Events):
             # Heartbeats are rare on a store that keeps them all, so an heir waits for hours.
             waits = world.buckets["primary"].locked_for and "may still be" in status.write_denial
             denied = status.write_denial and machine.config.restored_from and not waits
-            if only_redeployed and denied:
+            if only_redeployed and denied and not self._passes_over_owner():
                 raise Violation(f"a restored cluster does not inherit: {status.write_denial}")
             if problem := status.problem_message(world.now) or status.copy_error:
                 return problem

@@ -69,6 +69,17 @@ def test_heir_that_is_recovered_before_its_first_backup_keeps_the_folder(store):
     assert not found.denial and not found.listing.foreign
 
 
+@pytest.mark.parametrize(("source", "inherits"), [("8", True), ("7", False)])
+def test_only_a_backup_that_the_owner_took_passes_its_folder_on(store, source, inherits):
+    """The owner may have taken the folder over, and have other data than its predecessor."""
+    memory_store.add(store, 0.5, 2000, NEW_KEYS, cluster_id=8, token="new")
+    memory_store.folder(store).write_owner(NEW.to_owner(8, [6, 7]))
+    third = replace(NEW, model_uuid="elsewhere", token="third", continues=source)
+    found = read(store, third, Keys().rotated(3.0), cluster_id=9)
+    assert found.is_owner == inherits
+    assert inherits or "take-over=true" in found.denial
+
+
 def test_namesake_that_release_1_2_let_in_spares_the_earlier_backups(store):
     for days, revision in ((1, 2), (0, 3)):
         memory_store.add(store, days, revision, NEW_KEYS, cluster_id=8, token="new")
