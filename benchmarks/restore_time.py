@@ -75,7 +75,9 @@ def restore_file_by_hand(shared: SharedCluster, path: str) -> RestoreCost:
 def measure_s3(shared: SharedCluster) -> Iterator[Figure]:
     """Compare a restore from S3 with downloading the same backup on each machine by hand."""
     charm, cluster = restore_from_s3(shared), shared.cluster
-    folder = json.loads(cluster.shell(cluster.leader(), "cat /etc/etcd/keeper.json"))["folder"]
+    folder = json.loads(cluster.shell(cluster.leader(), "cat /etc/etcd/keeper.json"))["config"][
+        "folder"
+    ]
     source = f"vault:backups/{folder}/snapshots/{shared.backup_id()}.db"
     manual_backup.configure(cluster, shared.bucket_address)
     download = f"{manual_backup.RCLONE} copyto {source} {_FILE}"

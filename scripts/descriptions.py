@@ -38,57 +38,16 @@ STATE_FILES = {
         "The endpoints and the state of the cluster, for `etcd-admin`.",
         "`etcd-admin` fails. The next full reconcile writes it again.",
     ),
-    "/etc/etcd/backup-keys.json": (
-        "The keys that sign manifests.",
-        "Backups fail, rather than go unsigned, until a hook writes the keys from Juju's secret.",
-    ),
-    "/etc/etcd/deadlines.json": (
-        "The expiry dates that the keeper reports, including those that are not announced yet.",
-        "No expiry is reported until the next full reconcile.",
-    ),
-    "/etc/etcd/fence.json": (
-        "The current and former members, which the keeper checks for a newer generation. It is "
-        "the only record of former members.",
-        "Nothing is checked until the next full reconcile, and former members are forgotten.",
-    ),
     "/etc/etcd/keeper.json": (
-        "The keeper's configuration. A change restarts the archiver.",
-        "The keeper's tasks wait, and systemd does not start it without the file. The next full "
-        "reconcile writes it again.",
+        "The keeper's inputs: its configuration, the mode, the options of maintenance, the "
+        "scrapers' certificates, and the current and former members.",
+        "The keeper's tasks wait until the next full reconcile, and former members are forgotten.",
     ),
-    "/etc/etcd/maintenance.json": (
-        "The settings for automatic maintenance, and any operation that it must wait for. They "
-        "are not in `keeper.json`, because a change there restarts the archiver.",
-        "Maintenance does nothing.",
-    ),
-    "/etc/etcd/mode.json": (
-        "The mode as of the last hook, for the keeper and `etcd-admin`.",
-        "The mode is that of an ordinary cluster until the next hook writes the file.",
-    ),
-    "/etc/etcd/remote-chosen.json": (
-        "A new remote, which `etcd-admin` uses before the keeper does.",
-        "If it is missing, `etcd-admin` uses `remote.json`. If it is damaged, its backup commands"
-        " fail.",
-    ),
-    "/etc/etcd/remote-copy.json": (
-        "The secondary remote, with its credentials.",
-        "Nothing is copied until the next full reconcile.",
-    ),
-    "/etc/etcd/remote.json": (
-        "The remote for scheduled backups, with its credentials.",
-        "Backups fail until the next full reconcile. There is no previous remote to fall back on.",
-    ),
-    "/etc/etcd/scrapers.pem": (
-        "The certificates that may read the metrics from another machine.",
-        "No other machine can read the metrics.",
-    ),
-    "/etc/etcd/standby-update.bin": (
-        "On the leader of a primary: the encrypted update that the keeper uploads for standbys.",
-        "Nothing is uploaded until the next full reconcile.",
-    ),
-    "/etc/etcd/standby.json": (
-        "On a standby: the primary's folder and signing keys.",
-        "The keeper follows no primary until the next full reconcile.",
+    "/etc/etcd/keeper-secrets.json": (
+        "The inputs that only root may read: the remotes, the signing keys, the expiry dates to "
+        "report, a standby's primary, and a primary's update for its standbys.",
+        "Backups fail, rather than go unsigned, until the next full reconcile. There is no "
+        "previous remote to fall back on.",
     ),
     "/etc/etcd/tls/checked.json": (
         "When, and against which CAs and addresses, the certificates were last found to be "
@@ -114,11 +73,6 @@ STATE_FILES = {
     "/run/etcd-charm/auth-changed": (
         "Exists from when authentication is enabled or disabled until the next hook removes it.",
         "The next `update-status` may end early.",
-    ),
-    "/run/etcd-charm/auth-recorded": (
-        "Exists on the Juju leader while the peer relation records that authentication is "
-        "enabled.",
-        "The keeper asks for a hook if authentication is enabled.",
     ),
     "/run/etcd-charm/configured": (
         "The fingerprint of the options that etcd's next start reads.",

@@ -317,7 +317,7 @@ def metrics() -> Iterator[str]:
     from keeper.monitor import Reachability
     from tls.deadline import Deadline
 
-    settings = {"copy": "x", "archive_interval": 1.0, "certificates": {"peer": 0.0}}
+    settings = {"remote": "x", "copy": "x", "archive_interval": 1.0, "certificates": {"peer": 0.0}}
     config = keeper_files.Config("", "", (), "", "", "", "", 0, "", "", 1.0, "", **settings)
     seen = metrics.EtcdMetrics('etcd_server_version{server_version="3.6.0"} 1', 1, 0, {})
     sight = Reachability({"": True}, (), 1, 1)

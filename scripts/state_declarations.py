@@ -15,7 +15,7 @@ _DECLARATION = re.compile(r"^(\w+) = StateFile\(", re.MULTILINE)
 
 @functools.cache
 def find_all() -> dict[str, StateFile]:
-    """Return a copy of every declaration by its dotted name, such as `tls.deadline.FILE`.
+    """Return a copy of every declaration by its dotted name, such as `hook.unit_status.FILE`.
 
     A test module calls this when it is imported, because fixtures later move some of the files.
     """

@@ -19,6 +19,7 @@ if __name__ == "__main__":
 import ops
 
 import errors
+from backup import keeper_files
 from etcd.datadir import root as data_root
 from etcd.datadir.root import DataRoot
 from etcd.server import service
@@ -169,7 +170,9 @@ class EtcdCharm(ops.CharmBase):
                 # An error here must not block the installation. The reconcile below reports it.
                 with contextlib.suppress(PeerError):
                     self.peers.ensure_authorities()  # Other units need the CAs in their next hook.
-            if isinstance(event, ops.UpgradeCharmEvent):
+            # Juju skips `upgrade-charm` on a unit that it refreshes while a hook is failing.
+            unmigrated = any(path.exists() for path in keeper_files.list_old_paths())
+            if isinstance(event, ops.UpgradeCharmEvent) or unmigrated:
                 self._migrate()
             install.ensure(self, self.peers, event, fresh)
             if isinstance(event, ops.StorageDetachingEvent) and not self.peers.dying:

@@ -16,7 +16,7 @@ import pytest
 
 from backup import create, keeper_files
 from machine import processes
-from support import needs
+from support import needs, state_files
 
 # Let the charm's code find the tests' etcd and rclone, which are not in the system's folders.
 processes.PATH = os.environ["PATH"]
@@ -49,6 +49,18 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 def _forget_backup_folders(tmp_path_factory: pytest.TempPathFactory) -> None:
     """Give each test its own record of the folders that have held backups."""
     keeper_files.FOLDERS = tmp_path_factory.getbasetemp() / secrets.token_hex(8) / "folders"
+
+
+@pytest.fixture(autouse=True)
+def _own_keeper_inputs(
+    request: pytest.FixtureRequest,
+    monkeypatch: pytest.MonkeyPatch,
+    tmp_path_factory: pytest.TempPathFactory,
+) -> None:
+    """Give each test its own inputs of the keeper. Integration tests need the machines' paths."""
+    if "integration" not in request.path.parts:
+        folder = tmp_path_factory.getbasetemp() / secrets.token_hex(8) / "etcd"
+        state_files.redirect(monkeypatch, folder, keeper_files.INPUTS, keeper_files.SECRETS)
 
 
 @pytest.fixture(autouse=True)

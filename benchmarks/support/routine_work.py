@@ -20,7 +20,7 @@ from msgspec import structs
 from backup import keeper_files, worker
 from machine import processes
 processes.lower_priority()
-config = keeper_files.CONFIG.load()
+config = keeper_files.INPUTS.load().config
 """
 # A shorter interval than the default raises the rate limits, which is harder on clients. The
 # folder is separate, or the real keeper would verify the backup a second time.
@@ -33,15 +33,16 @@ with worker.cluster_from_config(config).client() as client:
 verifier.verify_backup(config, config.catalog(config.root()), manifest)
 """
 _LOCAL_SNAPSHOT = """\
-import pathlib, shutil, time
+import shutil, time
 from keeper import local_snapshots
-paths = local_snapshots.SnapshotPaths(config=pathlib.Path("/run/no-remote.json"))
-paths.config.write_text(structs.replace(config, remote="").to_json())
+config = structs.replace(config, remote="")
+inputs = structs.replace(keeper_files.INPUTS.load(), optional_config=config)
+paths = local_snapshots.SnapshotPaths()
 task, store = local_snapshots.LocalSnapshots(paths), local_snapshots.LocalStore(config.data_root)
 shutil.rmtree(store.path, ignore_errors=True)
 while not store.read():
     time.sleep(1)
-    task.poll()
+    task.poll(inputs)
     assert not (task.status and task.status.error), task.status
 shutil.rmtree(store.path)
 """
@@ -57,7 +58,7 @@ def save_snapshot_by_hand(shared: SharedCluster) -> None:
 def _run_as_keeper(script: str, shared: SharedCluster) -> None:
     """Run the keeper's code at the keeper's priority, on the raft leader as the worst case."""
     cluster, unit = shared.cluster, shared.cluster.raft_leader()
-    charm = json.loads(cluster.shell(unit, "cat /etc/etcd/keeper.json"))["charm_dir"]
+    charm = json.loads(cluster.shell(unit, "cat /etc/etcd/keeper.json"))["config"]["charm_dir"]
     cluster.shell(
         unit,
         f"echo {shlex.quote(_PRELUDE + script)} >{_SCRIPT}; "

@@ -20,7 +20,7 @@ from keeper import host
 from backup import keeper_files, worker
 while True:
     interval = float(pathlib.Path("/tmp/due").read_text())
-    config = keeper_files.CONFIG.load()
+    config = keeper_files.INPUTS.load().config
     config = structs.replace(config, workdir="/var/lib/etcd/due", interval=interval)
     with worker.cluster_from_config(config).client() as client:
         manifest = host.EtcdAccess().back_up(config, client, config.root())
@@ -34,7 +34,7 @@ KEEPER_PRIORITY = (
 
 def start(cluster: Cluster, unit: str) -> None:
     """Start the resident process on a unit, and take a first backup, which imports modules."""
-    charm = json.loads(cluster.shell(unit, "cat /etc/etcd/keeper.json"))["charm_dir"]
+    charm = json.loads(cluster.shell(unit, "cat /etc/etcd/keeper.json"))["config"]["charm_dir"]
     cluster.shell(
         unit,
         f"echo {shlex.quote(_SCHEDULER)} >{FILE}; mkfifo /tmp/due /tmp/done; "

@@ -1,18 +1,27 @@
-"""The keeper's configuration, and the simple files that the charm and the keeper share.
+"""The two files through which hooks instruct the keeper, and the flags that the keeper sets.
 
-A shared file with a record of its own is declared with that record.
+Every user can read `INPUTS`, and only root `SECRETS`. Only hooks and actions write them, and Juju
+runs one at a time. Each phase of a hook replaces its own fields with `update`, so a hook that
+fails or is killed leaves the other fields as they were. `etcd-admin` reads the same files.
+
+A file that the keeper writes is declared with its record.
 """
 
 from __future__ import annotations
 
 import contextlib
 import functools
+import json
 import pathlib
+from typing import Any, TypeVar
 
 import msgspec
 from msgspec import structs
 
+import errors
+import records
 from backup import keeper_status
+from backup.catalog import signing
 from backup.catalog.owner import RetentionOptions
 from backup.catalog.repository import Catalog
 from backup.catalog.signing import Keys
@@ -21,69 +30,22 @@ from backup.keeper_status import Status
 from backup.remote import error_map, rclone
 from backup.remote.error_map import RemoteError
 from backup.remote.settings import RemoteSettings
+from cluster.maintenance.model import Hold, Options
+from cluster.model.mode import Mode
+from cluster.model.role_record import RoleRecord
 from machine import codec, files, state_file, untrusted
 from machine.state_file import Durability, StateFile
 from machine.untrusted import InputError
 from tls import pem_files
+from tls.deadline import Deadline
 
+_Record = TypeVar("_Record", bound=msgspec.Struct)
 
-def _parse_settings(text: str) -> RemoteSettings:
-    try:
-        return RemoteSettings.from_json(text)
-    except RemoteError as error:
-        raise ValueError(str(error)) from error
-
-
-_SETTINGS = state_file.json_text(_parse_settings, RemoteSettings.to_json)
-
-# Written by the charm. `CONFIG` is at the end of this module.
-REMOTE = StateFile(
-    state_file.CONFIG_DIR / "remote.json",
-    _SETTINGS,
-    default=None,
-    mode=0o600,
-)
-CHOSEN = StateFile(
-    state_file.CONFIG_DIR / "remote-chosen.json",
-    _SETTINGS,
-    default=None,
-    mode=0o600,
-)
-COPY = StateFile(
-    state_file.CONFIG_DIR / "remote-copy.json",
-    _SETTINGS,
-    default=None,
-    mode=0o600,
-)
-KEYS = StateFile(
-    state_file.CONFIG_DIR / "backup-keys.json",
-    state_file.json_text(Keys.from_json, Keys.to_json),
-    default=Keys(),
-    mode=0o600,
-)
-STANDBY_UPDATE = StateFile(
-    state_file.CONFIG_DIR / "standby-update.bin",
-    state_file.BYTES,
-    default=b"",
-    mode=0o600,
-    folder_mode=0o755,
-)
-SCRAPERS = StateFile(
-    state_file.CONFIG_DIR / "scrapers.pem",
-    state_file.TEXT,
-    default="",
-)
+# Written by the charm. `INPUTS` and `SECRETS` follow their records.
 REASON = StateFile(
     files.MEMORY / "reason",
     state_file.text(lambda text: untrusted.printable(text, 40), str),
     default="",
-    folder_mode=0o755,
-)
-AUTH_RECORDED = StateFile(
-    files.MEMORY / "auth-recorded",
-    state_file.FLAG,
-    default="",
-    durability=Durability.IN_PLACE,
     folder_mode=0o755,
 )
 
@@ -135,8 +97,55 @@ DEFAULT_MEMORY = 1 << 30
 """The default of `Config.memory`, in bytes."""
 
 
+class Secrets(records.Redacted, frozen=True):
+    """The inputs that only root may read.
+
+    Attributes:
+        remote: the remote for scheduled backups.
+        chosen: a new remote, which `etcd-admin` uses while the keeper stays on the previous one.
+        copy: the secondary remote.
+        keys: the application's signing keys.
+        primary: on a standby, see `backup.standby.credentials`.
+        standby_update: on the leader of a primary, the encrypted update to upload for standbys.
+        deadlines: every expiry to report, even if it is distant. They name clients and prefixes.
+    """
+
+    REDACTED = ("primary", "standby_update")
+
+    remote: RemoteSettings | None = None
+    chosen: RemoteSettings | None = None
+    copy: RemoteSettings | None = None
+    keys: Keys = Keys()
+    primary: str = ""
+    standby_update: bytes = b""
+    deadlines: tuple[Deadline, ...] = ()
+
+
+_MAX_SECRETS = 32 << 20  # bytes; the settings of each remote can fill a Juju secret
+_ANY_TEXT = codec.Form(any_text=True, max_length=untrusted.MAX_BYTES, max_items=100_000)
+_SECRETS = codec.Codec(Secrets, signing.FORMS, otherwise=_ANY_TEXT)
+
+
+@functools.lru_cache(1)
+def _parse_secrets(text: str) -> Secrets:
+    try:
+        return _SECRETS.read_json(text, _MAX_SECRETS)
+    except RemoteError as error:
+        raise ValueError(str(error)) from error
+
+
+SECRETS = StateFile(
+    state_file.CONFIG_DIR / "keeper-secrets.json",
+    state_file.json_text(_parse_secrets, _SECRETS.to_json),
+    default=Secrets(),
+    mode=0o600,
+    folder_mode=0o755,
+    strict=True,
+)
+
+
 class Config(msgspec.Struct, frozen=True):
-    """The keeper's configuration, written by the charm. It contains no secrets.
+    """The configuration of this unit's keeper. It contains no secrets.
 
     Attributes:
         unit: this unit's name, such as `etcd/0`.
@@ -157,8 +166,8 @@ class Config(msgspec.Struct, frozen=True):
         workdir: where snapshots are staged and verified; on a disk with enough room.
         charm_dir: the charm's directory, for triggering hooks.
         memory: the memory limit of a verification, in bytes.
-        remote: path of the remote's settings, or "" if there is no remote.
-        remote_fingerprint: changes whenever the settings of a remote or the keys do.
+        secrets: path of the file that has the remotes' settings and the signing keys.
+        remote: the fingerprint of the remote's settings, or "" if there is no remote.
         units: the number of Juju units.
         is_leader: this unit was the Juju leader in its last hook.
         certificates: when each of this unit's certificates expires, in seconds since the epoch.
@@ -167,14 +176,14 @@ class Config(msgspec.Struct, frozen=True):
         ca_fingerprint: a fingerprint of the CAs in `ca`. The keeper reconnects when it changes.
         metrics_port: the port for metrics, or 0 to disable them.
         tls_min_version: for the metrics server, `TLS1.2` or `TLS1.3`.
-        keys: path of the application's signing keys, or "" if there are none.
+        keys: the fingerprint of the application's signing keys, or "" if there are none.
         application: the Juju application's name; "" if an earlier charm revision wrote the file.
         restored_from: see `Claimant.continues`.
         owner_wrote_at: see `Claimant`.
         compact: omit the database's free pages from backups.
         archive_interval: seconds between segments of the change archive, or 0 to disable it.
         archive_retention: seconds for which recovery points are kept, or 0 for no limit.
-        copy: path of the secondary remote's settings, or "" if there is none.
+        copy: the fingerprint of the secondary remote's settings, or "" if there is none.
         unavailable_reason: why the operator's backup commands are rejected, or "". It does not
             affect the keeper.
         cron: cron expression for backups, in UTC, or "". With one, `interval` is the longest gap
@@ -206,8 +215,8 @@ class Config(msgspec.Struct, frozen=True):
     charm_dir: str = ""
     memory: int = DEFAULT_MEMORY
     highest_revision: int = 0
-    remote: str = str(REMOTE)
-    remote_fingerprint: str = ""
+    secrets: str = str(SECRETS)
+    remote: str = ""
     units: int = 0
     is_leader: bool = False
     certificates: dict[str, float] = msgspec.field(default_factory=dict[str, float])
@@ -236,20 +245,27 @@ class Config(msgspec.Struct, frozen=True):
     keeps_local_snapshots: bool = False
 
     def to_json(self) -> str:
-        """Return the content of the configuration file."""
-        return _CONFIG.to_json(self, indent=1)
+        """Return the text that a child process is given."""
+        return _CONFIG.to_json(self)
 
     @classmethod
     def from_json(cls, text: str) -> Config:
-        """Parse the configuration file.
+        """Parse the output of `to_json`. Raise `ValueError` if it is malformed."""
+        return _CONFIG.read_json(text)
 
-        Raises:
-            ValueError: the text is malformed.
-        """
+    def read_secrets(self) -> Secrets:
+        """Return the current secrets. Raise `RemoteError` if they cannot be read."""
         try:
-            return _parse_config(text)
-        except InputError as error:
-            raise ValueError(f"the configuration of etcd-keeper is invalid: {error}") from error
+            return SECRETS.at(pathlib.Path(self.secrets)).load()
+        except (OSError, ValueError) as error:
+            why = error.strerror if isinstance(error, OSError) else error
+            message = f"{self.secrets} cannot be read: {why}"
+            raise RemoteError(error_map.Kind.CONFIG, message) from error
+
+    def _require(self, value: _Record | None, name: str) -> _Record:
+        if not value:
+            raise RemoteError(error_map.Kind.CONFIG, f"cannot read {name} in {self.secrets}")
+        return value
 
     def root(self) -> rclone.Remote:
         """Return the root of the primary remote, which several clusters may share.
@@ -259,15 +275,7 @@ class Config(msgspec.Struct, frozen=True):
         """
         if not self.remote:
             raise RemoteError(error_map.Kind.CONFIG, NO_REMOTE)
-        try:
-            settings = REMOTE.at(pathlib.Path(self.remote)).load()
-        except OSError as error:
-            raise RemoteError(
-                error_map.Kind.CONFIG, f"{self.remote} cannot be read: {error.strerror}"
-            ) from error
-        except ValueError as error:
-            raise RemoteError(error_map.Kind.CONFIG, str(error)) from error
-        return rclone.Remote(settings)
+        return rclone.Remote(self._require(self.read_secrets().remote, "the remote"))
 
     def copy_root(self) -> rclone.Remote | None:
         """Return the root of the secondary remote, or None if there is none.
@@ -275,7 +283,9 @@ class Config(msgspec.Struct, frozen=True):
         Raises:
             RemoteError: its settings cannot be read.
         """
-        return structs.replace(self, remote=self.copy).root() if self.copy else None
+        if not self.copy:
+            return None
+        return rclone.Remote(self._require(self.read_secrets().copy, "the secondary remote"))
 
     def signing_keys(self) -> Keys:
         """Return the application's signing keys, which are empty until it has some.
@@ -284,12 +294,9 @@ class Config(msgspec.Struct, frozen=True):
             RemoteError: the keys exist but cannot be read. Continuing would write unsigned
                 backups.
         """
-        found = KEYS.at(pathlib.Path(self.keys)).read() if self.keys else Keys()
-        if self.keys and not found:
-            raise RemoteError(
-                error_map.Kind.CONFIG, f"cannot read the backup signing keys in {self.keys}"
-            )
-        return found
+        if not self.keys:
+            return Keys()
+        return self._require(self.read_secrets().keys, "the backup signing keys")
 
     def catalog(self, remote: rclone.Remote, cache: pathlib.Path | None = None) -> Catalog:
         """Return the cluster's folder on a remote.
@@ -341,13 +348,129 @@ class Config(msgspec.Struct, frozen=True):
         return bool(self.local_snapshot_interval and (not self.remote or status.write_denial))
 
 
+class KnownPeers(msgspec.Struct, frozen=True):
+    """The current and former members, which the keeper asks whether the cluster was restored.
+
+    Attributes:
+        home: the unit's directory on the machine. Juju deletes it when the unit is removed.
+        root: the data root.
+        members: the other members as last confirmed by a quorum, from peer URL to unit name.
+        former: all other members ever seen, in the same form, newest last.
+    """
+
+    home: str
+    root: str
+    members: dict[str, str]
+    former: dict[str, str]
+
+    @property
+    def peers(self) -> dict[str, str]:
+        """Current and former members, from peer URL to unit name."""
+        return {**self.former, **self.members}
+
+
+class Inputs(msgspec.Struct, frozen=True):
+    """What the hooks have last told the keeper.
+
+    Attributes:
+        mode: the application's mode. It has no default, so that the `keeper.json` of release 1.3
+            is not taken for this record.
+        optional_config: None until the unit has data, or is a standby.
+        maintenance: the options of automatic maintenance. By default, it does nothing.
+        hold: the operation that maintenance and local snapshots must wait for.
+        scrapers: the certificates that may read the metrics from another machine, as PEM.
+        auth_recorded: the peer relation records that authentication is enabled. Only the Juju
+            leader keeps this current.
+    """
+
+    mode: Mode
+    role: RoleRecord = RoleRecord()
+    optional_config: Config | None = None
+    maintenance: Options = Options(auto_defrag=False, recover_nospace=False)
+    hold: Hold = Hold.NONE
+    peers: KnownPeers | None = None
+    scrapers: str = ""
+    auth_recorded: bool = False
+
+    @property
+    def config(self) -> Config:
+        """The keeper's configuration. Raise `errors.BackupError` if there is none yet."""
+        if self.optional_config is None:
+            raise errors.BackupError(
+                f"no backups are configured on this unit: {INPUTS} has no configuration"
+            )
+        return self.optional_config
+
+
+FORMS = {
+    # An external CA may be valid from the year 1.
+    "certificates": codec.Form(minimum=-1e12),
+    "certificates_from": codec.Form(minimum=-1e12),
+    "unavailable_reason": codec.Form(sanitize=True),
+    # Member names are untrusted: any client that can add a member can choose them.
+    "members": codec.Form(sanitize=True),
+    "former": codec.Form(sanitize=True, max_items=10_000),
+    "scrapers": _ANY_TEXT,
+}
+"""The bounds of the fields of `Inputs`, and of the records in it."""
+_CONFIG = codec.Codec(Config, FORMS)
+_INPUTS = codec.Codec(Inputs, FORMS, names={"optional_config": "config"})
+
+
+@functools.lru_cache(1)  # The keeper's tasks read the same text several times a second.
+def _parse_inputs(text: str) -> Inputs:
+    try:
+        return _INPUTS.read_json(text)
+    except InputError as error:
+        raise ValueError(f"the configuration of etcd-keeper is invalid: {error}") from error
+
+
+def _render_inputs(inputs: Inputs) -> str:
+    # Do not sort the keys, because `KnownPeers.former` is in order of age.
+    return json.dumps(_INPUTS.to_object(inputs), indent=1) + "\n"
+
+
+INPUTS = StateFile(
+    state_file.CONFIG_DIR / "keeper.json",
+    state_file.json_text(_parse_inputs, _render_inputs),
+    default=Inputs(Mode()),
+    folder_mode=0o755,
+    strict=True,
+)
+
+
+def list_old_paths() -> list[pathlib.Path]:
+    """Return the other files in which releases up to 1.3 kept the inputs and the secrets."""
+    names = (
+        *("remote.json", "remote-chosen.json", "remote-copy.json", "backup-keys.json"),
+        *("standby.json", "standby-update.bin", "deadlines.json"),
+        *("mode.json", "maintenance.json", "fence.json", "scrapers.pem"),
+    )
+    return [INPUTS.path.with_name(name) for name in names]
+
+
+def read_config() -> Config | None:
+    """Return the keeper's configuration, or None if there is none."""
+    return INPUTS.read().optional_config
+
+
+def update(file: StateFile[_Record, _Record], **changes: Any) -> None:
+    """Replace some fields of `INPUTS` or `SECRETS`. A damaged file loses its other fields.
+
+    Raises:
+        errors.UnreadableError: the file cannot be read now, so it was left unchanged.
+        OSError: it cannot be written.
+    """
+    file.write(structs.replace(file.read(), **changes))
+
+
 def is_reload_overdue(now: float) -> bool:
     """Return whether a running keeper must have read the current configuration by now.
 
     Raises:
         OSError: there is no configuration.
     """
-    return now - CONFIG.path.stat().st_mtime > _RELOAD_TIMEOUT
+    return now - INPUTS.path.stat().st_mtime > _RELOAD_TIMEOUT
 
 
 def unresponsive_message(now: float) -> str:
@@ -356,39 +479,8 @@ def unresponsive_message(now: float) -> str:
     Without this check, a keeper that never started, or whose status file is unreadable, would look
     the same as backups that are turned off.
     """
-    with contextlib.suppress(OSError, ValueError):
-        late = is_reload_overdue(now)
-        if late and keeper_status.FILE.read().role == "off" and not CONFIG.load().off:
-            why = "etcd-keeper is not reporting. Run `journalctl -u etcd-keeper` on this unit"
-            return f"Backups are not taken: {why}"
+    config = read_config()
+    if config and not config.off and keeper_status.FILE.read().role == "off":
+        why = "etcd-keeper is not reporting. Run `journalctl -u etcd-keeper` on this unit"
+        return f"Backups are not taken: {why}" if is_reload_overdue(now) else ""
     return ""
-
-
-_DATES = codec.Form(minimum=-1e12)  # an external CA may be valid from the year 1
-# The keys on disk of the fields that have another name in the code.
-_CONFIG_KEYS = {
-    "restored_from": "continues",
-    "unavailable_reason": "refusal",
-    "is_leader": "leads",
-    "highest_revision": "high",
-    "ca_fingerprint": "believed",
-    "remote_fingerprint": "mark",
-    "verify_every": "prove_every",
-}
-_CONFIG = codec.Codec(
-    Config,
-    {
-        "certificates": _DATES,
-        "certificates_from": _DATES,
-        "unavailable_reason": codec.Form(sanitize=True),
-    },
-    names=_CONFIG_KEYS,
-)
-# The keeper's tasks read the same text several times a second.
-_parse_config = functools.lru_cache(1)(_CONFIG.read_json)
-CONFIG = StateFile(
-    state_file.CONFIG_DIR / "keeper.json",
-    state_file.json_text(Config.from_json, Config.to_json),
-    default=None,
-    folder_mode=0o755,
-)

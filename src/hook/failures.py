@@ -63,13 +63,12 @@ def schedule_retry(
 
 def _suspend_pruning() -> None:
     """Apply `Settings.prunes` without settings. The next full reconcile ends the suspension."""
-    with contextlib.suppress(OSError):  # The next hook tries again.
-        if config := keeper_files.CONFIG.read():
-            keeper_files.CONFIG.write(
-                structs.replace(
-                    config, retention="none", archive_retention=0.0, keeps_local_snapshots=True
-                )
+    with contextlib.suppress(OSError, errors.UnreadableError):  # The next hook tries again.
+        if config := keeper_files.read_config():
+            suspended = structs.replace(
+                config, retention="none", archive_retention=0.0, keeps_local_snapshots=True
             )
+            keeper_files.update(keeper_files.INPUTS, optional_config=suspended)
 
 
 @contextlib.contextmanager

@@ -9,7 +9,6 @@ from cluster.analysis import conflicts
 from cluster.maintenance import messages
 from cluster.maintenance.model import MaintenanceState
 from hook.unit_status import UnitStatus
-from keeper import mode_file
 from keeper.maintenance import store
 
 if TYPE_CHECKING:
@@ -20,20 +19,16 @@ if TYPE_CHECKING:
 def instruct_keeper(node: Node) -> None:
     """Write the mode and the options of automatic maintenance for the keeper service.
 
-    The second file also names any operation in progress, such as a restore or an upgrade, that
-    maintenance must wait for.
-
     Raises:
         OSError: the file cannot be written.
     """
-    mode = node.mode
-    peers = node.peers
-    mode_file.write(mode, peers.role_record())
-    if not keeper_files.CONFIG.exists():
-        return
-    hold = conflicts.current_hold(mode)
-    instructions = store.Instructions(node.settings.maintenance, hold, mode.paused)
-    store.INSTRUCTIONS.write(instructions)
+    keeper_files.update(
+        keeper_files.INPUTS,
+        mode=node.mode,
+        role=node.peers.role_record(),
+        maintenance=node.settings.maintenance,
+        hold=conflicts.current_hold(node.mode),
+    )
 
 
 def list_withheld(settings: Settings) -> tuple[str, ...]:

@@ -296,7 +296,7 @@ def configure_tools(charm: Charm, node: ObservedNode) -> BackupProblem | None:
     if charm.cos.related and node.runs("publish_monitoring"):
         port = node.settings.metrics_port
         ca = operator_clients.server_ca(node)
-        charm.cos.publish(port, ca, served=keeper_files.CONFIG.exists())
+        charm.cos.publish(port, ca, served=keeper_files.read_config() is not None)
     return problem
 
 

@@ -15,7 +15,6 @@ import errors
 from backup import keeper_files, worker
 
 if TYPE_CHECKING:
-    import pathlib
     from collections.abc import Callable
 
 log = logging.getLogger("etcd-keeper")
@@ -31,15 +30,12 @@ class AuthWatch:
     It does so only while this unit is the Juju leader.
     """
 
-    def __init__(
-        self, trigger_hook: Callable[[], object], config: pathlib.Path = keeper_files.CONFIG.path
-    ) -> None:
+    def __init__(self, trigger_hook: Callable[[], object]) -> None:
         self._trigger_hook = trigger_hook
-        self._config = config
         self._recorded = False
         self._paused_until = -math.inf
 
-    def poll(self) -> None:
+    def poll(self, inputs: keeper_files.Inputs) -> None:
         """Ask etcd whether authentication is enabled, unless polling is paused.
 
         Trigger a hook if the answer differs from what the charm has recorded.
@@ -47,14 +43,13 @@ class AuthWatch:
         Raises:
             OSError: the marker file cannot be written.
         """
-        recorded = keeper_files.AUTH_RECORDED.exists()
+        recorded = inputs.auth_recorded
         if recorded == self._recorded and time.monotonic() < self._paused_until:
             return
-        config = keeper_files.CONFIG.at(self._config).read()
-        if config is None or not config.is_leader:
+        if not inputs.config.is_leader:
             return
         try:
-            with worker.cluster_from_config(config).client() as client:
+            with worker.cluster_from_config(inputs.config).client() as client:
                 enabled = client.auth_enabled()
         except (ValueError, errors.EtcdError) as error:  # the unit's status already shows these
             log.debug("Cannot determine whether authentication is enabled: %s", error)

@@ -12,6 +12,8 @@ from etcd.server import service
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from backup.keeper_files import Inputs
+
 INTERVAL = 5.0  # seconds between polls
 
 
@@ -25,7 +27,7 @@ class CrashWatch:
         self._trigger_hook = trigger_hook
         self._checked_start: int | None = None
 
-    def poll(self) -> None:
+    def poll(self, _: Inputs) -> None:
         """Record new crashes, forget old ones, and trigger a hook if that changed anything."""
         now = time.time()
         started = _read_start_time()

@@ -33,20 +33,16 @@ class DiskWatch:
     def __init__(
         self,
         trigger_hook: Callable[[], object],
-        config: pathlib.Path = keeper_files.CONFIG.path,
         report: pathlib.Path = keeper_files.SLOW_DISK.path,
     ) -> None:
         self._trigger_hook = trigger_hook
-        self._config = config
         self._report = keeper_files.SLOW_DISK.at(report)
         # Each sample has the number of all syncs, and of slow syncs, since etcd started.
         self._samples = collections.deque[tuple[float, float]](maxlen=int(WINDOW / INTERVAL) + 1)
 
-    def poll(self) -> None:
+    def poll(self, inputs: keeper_files.Inputs) -> None:
         """Take a sample. If etcd does not respond, the last report stays."""
-        config = keeper_files.CONFIG.at(self._config).read()
-        if config is None:
-            return
+        config = inputs.config
         with (
             contextlib.suppress(ValueError, errors.EtcdError),
             Client([config.local], config.tls) as client,

@@ -2,7 +2,7 @@
 
 etcd serves its metrics on the client port, which needs a certificate that can also read keys. The
 keeper therefore fetches them and serves them on a port of its own. On loopback, it needs no client
-certificate. On the unit's address, it accepts only the certificates in `keeper_files.SCRAPERS`.
+certificate. On the unit's address, it accepts only the certificates in `Inputs.scrapers`.
 """
 
 from __future__ import annotations
@@ -24,9 +24,8 @@ from cluster.model.mode import Role
 from etcd.faults import check_reports, crashes, fault_reports
 from etcd.server import config as etcd_config
 from etcd.server import hiding, service
-from keeper import metrics, mode_file
+from keeper import metrics
 from keeper.maintenance import store
-from tls import deadline
 
 if TYPE_CHECKING:
     import pathlib
@@ -50,7 +49,7 @@ class Exporter:
 
     def __init__(
         self,
-        config: pathlib.Path = keeper_files.CONFIG.path,
+        config: pathlib.Path = keeper_files.INPUTS.path,
         status: pathlib.Path = keeper_status.FILE.path,
         tls: pem_files.TLSFiles | None = None,
         sight: Callable[[], Reachability | None] = lambda: None,
@@ -62,22 +61,19 @@ class Exporter:
         `tls` defaults to etcd's server certificate. `sight` returns which members respond to this
         unit. With `remote`, serve other machines instead of loopback.
         """
-        self._config = config
+        self._inputs = keeper_files.INPUTS.at(config)
         self._status = status
         self._tls = tls or etcd_config.tls_files("server")
         self._sight = sight
         self._server: _Server | None = None
-        self._scrapers = keeper_files.SCRAPERS.beside(config).path if remote else None
+        self._remote = remote
         self._task = background.Task("remote-metrics" if remote else "metrics")
         self._last_logged = ""
 
-    def apply_config(self) -> None:
+    def apply_config(self, inputs: keeper_files.Inputs) -> None:
         """Listen on the configured port. If the port is in use, the next call tries again."""
-        config = keeper_files.CONFIG.at(self._config).read()
-        host = keeper_files.METRICS_HOST
-        port = config.metrics_port if config else 0
-        if self._scrapers:
-            host = config.metrics_address if config else ""
+        host = inputs.config.metrics_address if self._remote else keeper_files.METRICS_HOST
+        port = inputs.config.metrics_port
         if self._server and self._server.place == (host, port) and self._task.running:
             return
         self.close()
@@ -102,13 +98,14 @@ class Exporter:
 
     def render_page(self) -> str:
         """Collect the current metrics and return the page."""
-        config = keeper_files.CONFIG.at(self._config).read()
+        inputs = self._inputs.read()
+        config = inputs.optional_config
         seen = metrics.scrape_etcd(config) if config is not None else None
         status = keeper_status.FILE.at(self._status).read()
         closed = service.blocks_clients() or hiding.is_active()
         reason = keeper_files.REASON.read()
         archived = archiver_status.FILE.beside(self._status).read()
-        mode = mode_file.read(self._config).mode
+        mode = inputs.mode
         return metrics.render(
             config,
             status,
@@ -124,7 +121,7 @@ class Exporter:
             background.failures(),
             mode.paused,
             standby_status.FILE.read() if mode.role is Role.STANDBY else None,
-            deadline.FILE.beside(self._config).read(),
+            keeper_files.SECRETS.beside(self._inputs.path).read().deadlines,
             check_reports.FILE.read(),
             crashes.FILE.beside(self._status).read(),
         )
@@ -133,15 +130,16 @@ class Exporter:
         """Return a new TLS context. Each connection gets its own, so renewals apply at once."""
         tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         tls.minimum_version = ssl.TLSVersion.TLSv1_2
-        config = keeper_files.CONFIG.at(self._config).read()
+        inputs = self._inputs.read()
+        config = inputs.optional_config
         if config and config.tls_min_version != etcd_config.TLS_1_2:
             tls.minimum_version = ssl.TLSVersion.TLSv1_3
         tls.set_ciphers(etcd_config.OPENSSL_CIPHERS)
         tls.load_cert_chain(self._tls.cert, self._tls.key)
-        if self._scrapers:
+        if self._remote:
             tls.verify_mode = ssl.CERT_REQUIRED
-            tls.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # The file has no CAs.
-            tls.load_verify_locations(self._scrapers)
+            tls.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # The list has no CAs.
+            tls.load_verify_locations(cadata=inputs.scrapers)
         return tls
 
     def _log_once(self, message: str) -> None:

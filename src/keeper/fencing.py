@@ -14,29 +14,26 @@ from __future__ import annotations
 
 import contextlib
 import datetime
-import json
 import logging
 import pathlib
 import time
 from typing import TYPE_CHECKING
 
-import msgspec
-
 import errors
-from backup import keeper_files
 from etcd.admin import peer_links
 from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import FenceRecord, Stamp
 from etcd.server import config as etcd_config
 from etcd.server import service
-from machine import codec, files, state_file, systemd
-from machine.state_file import StateFile
+from machine import files, systemd
 from tls import generation_uri
 from tls import store as tls_store
 from tls.generation_uri import GenerationId
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
+
+    from backup.keeper_files import Config, Inputs, KnownPeers
 
 
 log = logging.getLogger("etcd-keeper")
@@ -45,49 +42,6 @@ NORMAL_INTERVAL = 5.0  # seconds between checks while all members are connected
 DEGRADED_INTERVAL = 2.0  # seconds between checks while a member is disconnected
 REMOVAL_GRACE = 3.0  # seconds for which the unit's directory must be missing to count as removed
 _ETCD_TIMEOUT = 2.0  # seconds for a request to this unit's etcd
-
-
-class KnownPeers(msgspec.Struct, frozen=True):
-    """The current and former members, which the keeper asks whether the cluster was restored.
-
-    The charm writes this file. The keeper uses it to stop an etcd whose data is outdated or whose
-    unit was removed, which is called fencing.
-
-    Attributes:
-        home: the unit's directory on the machine. Juju deletes it when the unit is removed.
-        root: the data root.
-        members: the other members as last confirmed by a quorum, from peer URL to unit name.
-        former: all other members ever seen, in the same form, newest last.
-    """
-
-    home: str
-    root: str
-    members: dict[str, str]
-    former: dict[str, str]
-
-    def to_json(self) -> str:
-        """Return the contents of the file."""
-        # Do not sort the keys, because `former` lists the members from oldest to newest.
-        return json.dumps(_KNOWN.to_object(self), indent=1) + "\n"
-
-    @property
-    def peers(self) -> dict[str, str]:
-        """Current and former members, from peer URL to unit name."""
-        return {**self.former, **self.members}
-
-
-# Member names are untrusted: any client that can add a member can choose them.
-_FORMS = {
-    "members": codec.Form(sanitize=True),
-    "former": codec.Form(sanitize=True, max_items=10_000),
-}
-_KNOWN = codec.Codec(KnownPeers, _FORMS)
-KNOWN_PEERS_FILE = StateFile(
-    state_file.CONFIG_DIR / "fence.json",
-    state_file.json_text(_KNOWN.read_json, KnownPeers.to_json),
-    default=None,
-    strict=True,
-)
 
 
 def describe_peer(peers: Mapping[str, str], url: str) -> str:
@@ -102,8 +56,6 @@ class FenceGuard:
         self,
         trigger_hook: Callable[[], object],
         on_removal: Callable[[], object],
-        known: pathlib.Path = KNOWN_PEERS_FILE.path,
-        config: pathlib.Path = keeper_files.CONFIG.path,
         certificate: pathlib.Path | None = None,
         runs: Callable[[], bool] | None = None,
         stop_etcd: Callable[[], object] | None = None,
@@ -113,24 +65,20 @@ class FenceGuard:
         Args:
             trigger_hook: asks for a hook.
             on_removal: stops the keeper. It is called after etcd is stopped for a removed unit.
-            known: the fencing configuration file.
-            config: the keeper's configuration file.
             certificate: the directory of this unit's peer certificate.
             runs: returns whether etcd is running.
             stop_etcd: stops etcd within seconds.
         """
         self._trigger_hook = trigger_hook
         self._on_removal = on_removal
-        self._known = known
-        self._config = config
         self._certificate = certificate or etcd_config.TLS / "peer"
         self._runs = runs or (lambda: systemd.service_active(service.UNIT))
         self._stop_etcd = stop_etcd or service.force_stop
         self._missing_since: float | None = None
 
-    def check(self) -> float:
+    def check(self, inputs: Inputs) -> float:
         """Check once, and return the seconds until the next check."""
-        known = KNOWN_PEERS_FILE.at(self._known).read()
+        known = inputs.peers
         if known is None:
             return NORMAL_INTERVAL
         root = DataRoot(pathlib.Path(known.root), owner=None)
@@ -146,7 +94,7 @@ class FenceGuard:
         if not self._runs():
             return DEGRADED_INTERVAL
         stamp = root.stamp()
-        if stamp is None or self._all_connected(known):
+        if stamp is None or self._all_connected(inputs.config, known):
             return NORMAL_INTERVAL
         own = self._own_generation(stamp)
         found = generation_uri.probe_peers(known.peers, self._certificate)
@@ -182,10 +130,9 @@ class FenceGuard:
                 return certified
         return own
 
-    def _all_connected(self, known: KnownPeers) -> bool:
+    def _all_connected(self, config: Config, known: KnownPeers) -> bool:
         """Whether this unit's etcd is connected to all other members of its cluster."""
         try:
-            config = keeper_files.CONFIG.at(self._config).load()
             dialled = peer_links.connected_peers(config.local, config.tls, _ETCD_TIMEOUT)
         except (OSError, ValueError):
             return False

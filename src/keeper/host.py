@@ -16,7 +16,7 @@ import msgspec
 
 import errors
 import progress
-from backup import create, schedule, source, worker
+from backup import create, keeper_files, schedule, source, worker
 from backup.remote.daemon import Uploader
 from cluster.model.mode import RESTORES
 from cluster.model.view import Fault
@@ -27,7 +27,6 @@ from etcd.datadir.root import DataRoot
 from etcd.faults import fault_reports
 from etcd.offline import snapshot
 from etcd.server import service
-from keeper import mode_file
 from keeper.archiver.child import ArchiverProcess
 from machine import processes, writeback
 
@@ -116,7 +115,7 @@ class EtcdAccess:
 
     def is_restoring(self, config: Config) -> bool:
         """Return whether a restore is being prepared, so that units may still download backups."""
-        proposed = mode_file.read().mode.has(*RESTORES)
+        proposed = keeper_files.INPUTS.read().mode.has(*RESTORES)
         return proposed or DataRoot(config.data_root).is_preparing(_RESTORE_TIMEOUT)
 
     def served_token(self, config: Config) -> str | None:

@@ -28,11 +28,12 @@ _TIME_LIMIT = 30.0  # seconds for each remote
 
 def record_move(folder: str, primary: RemoteSettings | None, copy: RemoteSettings | None) -> None:
     """Mark each folder that the keeper still uses, and that these new settings do not name."""
-    config = keeper_files.CONFIG.read()
+    config = keeper_files.read_config()
     if config is None or primary is None or not config.remote:
         return
     places = [_open_memory(each, folder).place for each in (primary, copy) if each]
-    for old in filter(None, (keeper_files.REMOTE.read(), keeper_files.COPY.read())):
+    stored = keeper_files.SECRETS.read()
+    for old in filter(None, (stored.remote, stored.copy)):
         if _open_memory(old, config.folder).place in places:
             continue
         same_remote = _open_memory(old, folder).place in places

@@ -31,7 +31,6 @@ from etcd.client.api import Client
 from keeper.backups import changes, local_policy
 from keeper.backups.local_policy import EndPoll, LocalView, MemberReply, Polls, Step
 from keeper.host import REAL, KeeperHost
-from keeper.maintenance import store as maintenance_store
 from machine import files
 
 if TYPE_CHECKING:
@@ -52,8 +51,7 @@ class _CancelledError(Exception):
 class SnapshotPaths(msgspec.Struct, frozen=True):
     """The files that the task shares with the charm and the other tasks."""
 
-    config: pathlib.Path = keeper_files.CONFIG.path
-    instructions: pathlib.Path = maintenance_store.INSTRUCTIONS.path
+    config: pathlib.Path = keeper_files.INPUTS.path
     status: pathlib.Path = keeper_status.FILE.path
     changed: pathlib.Path = keeper_files.SNAPSHOTS_CHANGED.path
 
@@ -81,11 +79,9 @@ class LocalSnapshots:
         self._announced: set[str] = set()
         self.status: LocalStatus | None = None
 
-    def poll(self) -> None:
+    def poll(self, inputs: keeper_files.Inputs) -> None:
         """Free space if necessary, take a snapshot if one is due, and announce any change."""
-        config = keeper_files.CONFIG.at(self._paths.config).read()
-        if config is None:  # The charm has not configured the keeper yet.
-            return
+        config = inputs.config
         store = LocalStore(config.data_root)
         status = keeper_status.FILE.at(self._paths.status).read()
         try:
@@ -198,8 +194,7 @@ class LocalSnapshots:
         self._announced = found
 
     def _read_hold(self) -> Hold:
-        found = maintenance_store.INSTRUCTIONS.at(self._paths.instructions).read()
-        return found.hold if found else Hold.NONE
+        return keeper_files.INPUTS.at(self._paths.config).read().hold
 
     def _mark_damaged(self, store: LocalStore) -> None:
         for each in store.read_sound():

@@ -18,11 +18,9 @@ from backup import keeper_files
 from cluster.analysis import absence
 from cluster.model.view import Member
 from etcd.client.api import Client
-from keeper import mode_file
 from machine.waiting import Backoff
 
 if TYPE_CHECKING:
-    import pathlib
     from collections.abc import Callable, Mapping
 
 _POLL_INTERVAL = 5.0  # seconds between polls
@@ -78,14 +76,10 @@ class ClusterMonitor:
     """
 
     def __init__(
-        self,
-        trigger_hook: Callable[[], object],
-        config: pathlib.Path = keeper_files.CONFIG.path,
-        clock: Callable[[], float] = time.monotonic,
+        self, trigger_hook: Callable[[], object], clock: Callable[[], float] = time.monotonic
     ) -> None:
         """Create the monitor. `clock` returns monotonic seconds."""
         self._trigger_hook = trigger_hook
-        self._config = config
         self._clock = clock
         self._seen: Reachability | None = None
         self._seen_at = self._connected_at = 0.0
@@ -102,20 +96,20 @@ class ClusterMonitor:
         """The result of the last successful poll, or None if there is no recent result."""
         return self._seen if self._clock() - self._seen_at < _MAX_AGE else None
 
-    def poll(self) -> float:
+    def poll(self, inputs: keeper_files.Inputs) -> float:
         """Poll once, and return the seconds until the next poll.
 
         If this unit's own etcd does not respond, nothing is done: systemd reports its failure.
         The exception is a pause, in which the operator may stop and start etcd by hand.
         """
+        config = inputs.config
         try:
-            config = keeper_files.CONFIG.at(self._config).load()
             found = probe_members(self._connect(config))
         except (ValueError, OSError, errors.EtcdError):
             self._connected_at = -math.inf  # The port may have changed.
-            self._notice_own_member(responds=False)
+            self._notice_own_member(inputs, responds=False)
             return _POLL_INTERVAL
-        self._notice_own_member(responds=True)
+        self._notice_own_member(inputs, responds=True)
         now = self._clock()
         before = self._seen
         self._seen = found
@@ -139,8 +133,8 @@ class ClusterMonitor:
         self._connected_at = self._clock()
         return self._client
 
-    def _notice_own_member(self, *, responds: bool) -> None:
-        if responds != self._responded and mode_file.read(self._config).mode.paused:
+    def _notice_own_member(self, inputs: keeper_files.Inputs, *, responds: bool) -> None:
+        if responds != self._responded and inputs.mode.paused:
             self._trigger_hook()
         self._responded = responds
 

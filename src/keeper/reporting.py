@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import threading
 from typing import TYPE_CHECKING
 
@@ -84,10 +83,10 @@ def backup_problem(now: float) -> str:
     """Return the status message for the backups and the archive, or "" if both are healthy."""
     status = keeper_status.FILE.read()
     # A restore or a recovery has just replaced the cluster that the status describes.
-    with contextlib.suppress(OSError, ValueError):
-        generation = keeper_files.CONFIG.load().generation
-        if status.generation not in (0, generation) and not keeper_files.is_reload_overdue(now):
-            return ""
+    config = keeper_files.read_config()
+    replaced = config and status.generation not in (0, config.generation)
+    if replaced and not keeper_files.is_reload_overdue(now):
+        return ""
     archive = archiver_status.FILE.read()
     return keeper_files.unresponsive_message(now) or status.problem_message(
         now, archive.problem_message(now)

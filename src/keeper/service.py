@@ -1,9 +1,8 @@
 #!/usr/bin/env python3
 """Entry point of etcd-keeper, the service on every unit that does what cannot wait for a hook.
 
-The charm configures the keeper through one file and reads its status from another
-(`backup.keeper_files`). The keeper never changes Juju state. When it finds something that the
-charm must act on, it triggers a hook.
+Hooks instruct the keeper through the files in `backup.keeper_files`. The keeper never changes Juju
+state. When it finds something that the charm must act on, it triggers a hook.
 
 The main thread runs the backup scheduler (`keeper.backups.scheduler`). The schedulers of all units
 elect one of them through a key in etcd. That unit takes and prunes the backups. It also verifies
@@ -40,7 +39,6 @@ from keeper import (
     crash_watch,
     disk_watch,
     local_snapshots,
-    mode_file,
     reporting,
     systemd_unit,
     watchdog,
@@ -60,6 +58,8 @@ from machine import untrusted
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from backup.keeper_files import Inputs
+
 log = logging.getLogger("etcd-keeper")
 
 _STEP_TIMEOUT = 3600.0  # seconds after which a step of a task counts as hung
@@ -74,10 +74,18 @@ def _code_ctime() -> int:
         return 0
 
 
-def _in_its_modes(name: str, step: Callable[[], object]) -> Callable[[], object]:
-    """Return a step that does nothing in the modes that the task's row excludes."""
-    row = table.TASKS[name]
-    return step if row.always else lambda: step() if row.allow(mode_file.read().mode) else None
+def _with_inputs(name: str, step: Callable[[Inputs], object]) -> Callable[[], object]:
+    """Return a step that gets the current inputs.
+
+    It does nothing without a configuration, or in the modes that the task's row excludes.
+    """
+
+    def run() -> object:
+        inputs = keeper_files.INPUTS.read()
+        allowed = inputs.optional_config and table.TASKS[name].allow(inputs.mode)
+        return step(inputs) if allowed else None
+
+    return run
 
 
 def _start_tasks(
@@ -91,15 +99,15 @@ def _start_tasks(
     guard = FenceGuard(trigger, on_removal)
     exporter = Exporter(sight=lambda: monitor.reachability)
     remote_exporter = Exporter(sight=lambda: monitor.reachability, remote=True)
-    exporter.apply_config()
+    exporter.apply_config(keeper_files.INPUTS.read())
     standby = StandbyTasks(trigger)
     # Verifying a large backup can take hours, so this task has no timeout.
     tasks = [background.Task("standby-backups")]
-    tasks[0].repeat(_in_its_modes("standby-backups", standby.follow_backups), 5.0, 60.0)
+    tasks[0].repeat(_with_inputs("standby-backups", standby.follow_backups), 5.0, 60.0)
     # The time for a snapshot also grows with the database.
     tasks.append(background.Task("local-snapshots"))
     tasks[-1].repeat(
-        _in_its_modes("local-snapshots", snapshots.poll), local_snapshots.INTERVAL, 60.0
+        _with_inputs("local-snapshots", snapshots.poll), local_snapshots.INTERVAL, 60.0
     )
     # Each row has the task's name, its step, its usual interval, and the delay after an error.
     for name, step, interval, retry in (
@@ -108,12 +116,7 @@ def _start_tasks(
         ("stall-watchdog", watchdog.StallWatchdog(trigger).check, 4.0, 15.0),
         ("data-watchdog", watchdog.DataWatchdog(trigger).check, 4.0, 15.0),
         ("maintenance", Maintainer(trigger, drain.drained, MaintenancePaths()).poll, 2.0, 60.0),
-        (
-            "disk-space",
-            disk_space.DiskSpace(trigger, MaintenancePaths()).poll,
-            disk_space.INTERVAL,
-            10.0,
-        ),
+        ("disk-space", disk_space.DiskSpace(trigger).poll, disk_space.INTERVAL, 10.0),
         ("auth-watch", AuthWatch(trigger).poll, 5.0, 5.0),
         ("size-recorder", record_size, trend.INTERVAL, 60.0),
         ("metrics-port", exporter.apply_config, 5.0, 5.0),
@@ -124,11 +127,14 @@ def _start_tasks(
         ("standby-fencing", PrimaryLink(trigger).check, 1.0, 5.0),
         ("standby-fencing-copy", PrimaryLink(trigger, copy=True).check, 1.0, 5.0),
         ("standby-update", UpdatePublisher().publish, 2.0, 30.0),
-        ("hook-trigger", hooks.deliver, 0.0, 5.0),
-        ("task-report", lambda: reporting.report_failures(trigger), 5.0, 5.0),
     ):
         tasks.append(background.Task(name, _STEP_TIMEOUT))
-        tasks[-1].repeat(_in_its_modes(name, step), interval, retry)
+        tasks[-1].repeat(_with_inputs(name, step), interval, retry)
+    # These two also report inputs that cannot be read.
+    tasks.append(background.Task("hook-trigger", _STEP_TIMEOUT))
+    tasks[-1].repeat(hooks.deliver, 0.0, 5.0)
+    tasks.append(background.Task("task-report", _STEP_TIMEOUT))
+    tasks[-1].repeat(lambda: reporting.report_failures(trigger), 5.0, 5.0)
     return tasks
 
 
@@ -143,6 +149,12 @@ def main() -> int:
     signal.signal(signal.SIGTERM, _exit)
     signal.signal(signal.SIGINT, _exit)
     os.environ.setdefault("PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION", "python")
+    if keeper_files.read_config() is None:
+        # The machine has rebooted before its unit had data, or `upgrade-charm` has yet to run.
+        log.info("Waiting for the charm to write the configuration")
+        while keeper_files.read_config() is None:
+            time.sleep(1.0)
+        return 0  # systemd restarts the keeper, in a sandbox that includes the new data root.
     hooks = reporting.HookTrigger()
     started_with = _code_ctime()
     snapshots = local_snapshots.LocalSnapshots(local_snapshots.SnapshotPaths(), hooks.request)
@@ -170,14 +182,12 @@ def main() -> int:
     return systemd_unit.ORPHANED_EXIT_CODE
 
 
-def record_size(
-    config_file: pathlib.Path = keeper_files.CONFIG.path, path: pathlib.Path = trend.FILE.path
-) -> None:
+def record_size(inputs: Inputs, path: pathlib.Path = trend.FILE.path) -> None:
     """Ask this unit's member for its size and the cluster's revision, and record them."""
     # The monitor reports an etcd that does not respond. A measurement that is missing for that
     # reason, or because the root disk is full, does no harm.
     with contextlib.suppress(ValueError, OSError, errors.EtcdError):
-        config = keeper_files.CONFIG.at(config_file).load()
+        config = inputs.config
         with Client([config.local], config.tls) as client:
             status = client.status(config.local)
             # The revision in the status would be stale on a member without quorum.

@@ -13,7 +13,6 @@ from backup.remote.settings import RemoteSettings
 from etcd.server import service
 from keeper import left_folder
 from machine import files, processes, sandbox, state_file, systemd
-from machine.state_file import StateFile
 
 UNIT = "etcd-keeper.service"
 ORPHANED_UNIT = "etcd-orphaned.service"
@@ -39,7 +38,7 @@ def install(charm_dir: pathlib.Path) -> None:
     Later hooks then need not wait for systemd to reload its unit files. The unit of a configured
     keeper is left to `ensure`, which also restarts the keeper if the unit has changed.
     """
-    if keeper_files.CONFIG.exists():
+    if keeper_files.INPUTS.exists():
         return
     workdir = str(service.DATA_ROOT / "backup")
     systemd.ensure_services({UNIT: unit_text(charm_dir, keeper_files.DEFAULT_MEMORY, workdir)})
@@ -57,35 +56,33 @@ def ensure(
 
     Args:
         charm_dir: the charm's directory.
-        config: the configuration. Its `remote`, `copy`, `remote_fingerprint`, `keys` and
-            `charm_dir` fields are filled in here.
+        config: the configuration. Its `charm_dir` and its fingerprints of the secrets are
+            filled in here.
         settings: the remote for scheduled backups, or None if there is none.
         chosen: the remote for actions. Actions use a changed remote at once, while the keeper
             stays on the previous remote until the new one has been checked.
         keys: the application's signing keys.
         copy: the secondary remote, or None if there is none.
     """
-    for path in (keeper_files.CONFIG.path.parent, keeper_status.FILE.path.parent):
-        files.ensure_dir(path)
+    files.ensure_dir(keeper_status.FILE.path.parent)
     left_folder.record_move(config.folder, settings, copy)
-    _write_settings(keeper_files.REMOTE, settings)
-    _write_settings(keeper_files.CHOSEN, None if chosen == settings else chosen)
-    _write_settings(keeper_files.COPY, copy)
-    if keys:
-        keeper_files.KEYS.write(keys)
+    # Write the secrets first, because the keeper reads them again when their fingerprints change.
+    keeper_files.update(
+        keeper_files.SECRETS,
+        remote=settings,
+        chosen=None if chosen == settings else chosen,
+        copy=copy,
+        keys=keys or keeper_files.SECRETS.read().keys,
+    )
     config = structs.replace(
         config,
         charm_dir=str(charm_dir),
-        keys=str(keeper_files.KEYS) if keys else "",
-        remote=str(keeper_files.REMOTE) if settings else "",
-        copy=str(keeper_files.COPY) if copy else "",
-        remote_fingerprint=" ".join(
-            [*(each.fingerprint for each in (settings, copy) if each), keys.fingerprint]
-        )
-        if settings
-        else "",
+        secrets=str(keeper_files.SECRETS),
+        remote=settings.fingerprint if settings else "",
+        copy=copy.fingerprint if copy else "",
+        keys=keys.fingerprint,
     )
-    keeper_files.CONFIG.write(config)
+    keeper_files.update(keeper_files.INPUTS, optional_config=config)
     text = unit_text(
         charm_dir,
         config.memory,
@@ -98,16 +95,6 @@ def ensure(
     renewed = systemd.ensure_services({UNIT: text})
     if renewed or not systemd.service_active(UNIT):
         systemd.restart_service(UNIT)
-
-
-def _write_settings(
-    file: StateFile[RemoteSettings, None], settings: RemoteSettings | None
-) -> None:
-    """Write a remote's settings, or remove the file."""
-    if settings is None:
-        file.remove()
-    else:
-        file.write(settings)
 
 
 def shell_test_absent(path: pathlib.Path) -> str:
@@ -157,7 +144,7 @@ After=network-online.target
 Wants=network-online.target
 # The conditions below are checked only once, so wait until the charm's disk is mounted.
 RequiresMountsFor={home}
-ConditionPathExists={keeper_files.CONFIG}
+ConditionPathExists={keeper_files.INPUTS}
 ConditionPathExists={charm_dir}/src/keeper/service.py
 {order}
 [Service]

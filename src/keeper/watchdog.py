@@ -75,28 +75,19 @@ class _Notifier:
         log.warning("The fault state of this unit's etcd member is now: %s", fault.value)
 
 
-def _read_config(path: pathlib.Path) -> keeper_files.Config | None:
-    """Return the keeper's configuration, or None while it cannot act as a client of etcd."""
-    return None if service.blocks_clients() else keeper_files.CONFIG.at(path).read()
-
-
 class StallWatchdog:
     """Reads from this unit's member, and diagnoses it when two reads in a row time out."""
 
-    def __init__(
-        self, trigger_hook: Callable[[], object], config: pathlib.Path = keeper_files.CONFIG.path
-    ) -> None:
+    def __init__(self, trigger_hook: Callable[[], object]) -> None:
         self._notifier = _Notifier(trigger_hook)
-        self._config = config
         self._samples: collections.deque[stall.StallSample] = collections.deque()
         self._pid = 0
         self._began = 0.0
         self._size = 0  # of the database, when the member last reported it
 
-    def check(self) -> float:
+    def check(self, inputs: keeper_files.Inputs) -> float:
         """Check once, and return the seconds until the next check."""
-        config = _read_config(self._config)
-        sample = self._sample_if_stalled(config) if config else None
+        sample = None if service.blocks_clients() else self._sample_if_stalled(inputs.config)
         pid = fault_reports.ready_pid() if sample else 0
         if pid != self._pid:
             self._samples.clear()
@@ -166,11 +157,9 @@ class DataWatchdog:
     def __init__(
         self,
         trigger_hook: Callable[[], object],
-        config: pathlib.Path = keeper_files.CONFIG.path,
         status: pathlib.Path = keeper_status.FILE.path,
     ) -> None:
         self._notifier = _Notifier(trigger_hook)
-        self._config = config
         self._status = status
         # This time is stored, or the keeper's restarts could postpone the comparison for ever.
         self._record = keeper_files.DATA_CONFIRMED.beside(status)
@@ -191,11 +180,11 @@ class DataWatchdog:
         self._agreed = last.agreed
         self._announced = True  # An earlier keeper process may have announced an overdue check.
 
-    def check(self) -> float:
+    def check(self, inputs: keeper_files.Inputs) -> float:
         """Check once, and return the seconds until the next check."""
-        if config := _read_config(self._config):
+        if not service.blocks_clients():
             try:
-                self._compare(config)
+                self._compare(inputs.config)
             except errors.EtcdError as error:  # Keep the previous fault report.
                 check_reports.write(
                     check_reports.CheckReport(self._deadline, str(error), self._agreed)

@@ -3,8 +3,8 @@
 Each file is declared once, as a `StateFile` constant in the module that owns it.
 `docs/contributing/state-files.md` is generated from those declarations, and says what each holds.
 
-Never move a file or change its format. A refreshed charm reads what its predecessor wrote, and an
-old keeper runs alongside the new charm during a refresh.
+A refreshed charm reads what its predecessor wrote, so a new path or format needs a step in
+`hook.lifecycle.migration`.
 """
 
 from __future__ import annotations

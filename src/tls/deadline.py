@@ -7,8 +7,6 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from cluster.analysis import wording
-from machine import state_file
-from machine.state_file import StateFile
 from tls import certificate
 
 if TYPE_CHECKING:
@@ -52,15 +50,3 @@ def if_not_renewed(start: float, end: float, subject: str, remedy: str) -> Deadl
 def announced(deadlines: Iterable[Deadline], now: float) -> list[Deadline]:
     """Return the deadlines whose notice has begun, the nearest first."""
     return sorted(each for each in deadlines if now >= each.at - each.notice)
-
-
-FILE = StateFile(
-    state_file.CONFIG_DIR / "deadlines.json",
-    state_file.Format[list[Deadline]](
-        "JSON",
-        lambda data: msgspec.json.decode(data, type=list[Deadline]),
-        lambda deadlines: msgspec.json.encode(sorted(deadlines)),
-    ),
-    default=list[Deadline](),
-    mode=0o600,
-)

@@ -434,11 +434,11 @@ def _read_etcd_log(raw: bytes, _: pathlib.Path) -> None:
 def _keeper_configs() -> list[bytes]:
     folder = pathlib.Path("/w")
     config = keeper_config.build(folder=folder, interval=60.0, retention="7d")
-    return [config.to_json().encode()]
+    return [keeper_files.INPUTS.format.encode(keeper_config.inputs(config))]
 
 
 def _read_keeper_config(raw: bytes, _: pathlib.Path) -> None:
-    keeper_files.Config.from_json(_text(raw))
+    keeper_files.INPUTS.format.decode(_text(raw).encode())
 
 
 def _statuses() -> list[bytes]:

@@ -5,6 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from backup import keeper_files
+from backup.keeper_files import INPUTS, SECRETS
+from cluster.model.mode import Mode
 
 if TYPE_CHECKING:
     import pathlib
@@ -26,14 +28,14 @@ def build(
         unit: the unit's name.
         local: the client URL of its etcd, which is the only endpoint.
         tls: the client certificate. Defaults to files that do not exist.
-        folder: where the working directory and the remote's settings are.
+        folder: where the working directory and the secrets are.
         changes: other fields to set.
     """
-    given: dict[str, Any] = {"endpoints": (local,)}
+    given: dict[str, Any] = {"endpoints": (local,), "remote": "remote", "secrets": str(SECRETS)}
     if tls is not None:
         given |= {"ca": str(tls.ca), "cert": str(tls.cert), "key": str(tls.key)}
     if folder is not None:
-        given |= {"workdir": str(folder / "work"), "remote": str(folder / "remote.json")}
+        given |= {"workdir": str(folder / "work"), "secrets": str(SECRETS.inside(folder))}
     plain: dict[str, Any] = {
         "ca": "ca", "cert": "cert", "key": "key", "generation": 1, "token": "t", "folder": "here",
         "interval": 0.0, "retention": "",
@@ -42,6 +44,26 @@ def build(
     return keeper_files.Config(
         unit=unit, member=member, local=local, **{**plain, **given, **changes}
     )
+
+
+def inputs(config: keeper_files.Config, **changes: Any) -> keeper_files.Inputs:
+    """Return the inputs of a keeper in an ordinary cluster."""
+    return keeper_files.Inputs(**{"mode": Mode(), "optional_config": config, **changes})
+
+
+def write(path: pathlib.Path, config: keeper_files.Config, **changes: Any) -> None:
+    """Store a configuration, and any other inputs, in the file `path`."""
+    keeper_files.update(INPUTS.at(path), optional_config=config, **changes)
+
+
+def read(path: pathlib.Path) -> keeper_files.Inputs:
+    """Return the inputs in the file `path`."""
+    return INPUTS.at(path).load()
+
+
+def write_secrets(folder: pathlib.Path, **changes: Any) -> None:
+    """Change the secrets of the configurations that were built with this `folder`."""
+    keeper_files.update(SECRETS.inside(folder), **changes)
 
 
 def healthy_status(now: float, **changes: Any) -> keeper_files.Status:

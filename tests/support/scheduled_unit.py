@@ -122,7 +122,7 @@ class Unit:
         self.member.is_down = lambda: self.down
         monkeypatch.setattr(worker, "verify_backup", self.fake_verify)
         config = keeper_config.build(folder=folder, interval=6 * HOUR)
-        (folder / "config").write_text(config.to_json())
+        keeper_config.write(folder / "config", config)
         self.folder = folder
         self.start()
 
@@ -138,11 +138,11 @@ class Unit:
 
     @property
     def config(self) -> keeper_files.Config:
-        return keeper_files.CONFIG.at(self.folder / "config").load()
+        return keeper_config.read(self.folder / "config").config
 
     def reconfigure(self, **changes: object) -> None:
         config = replace(self.config, **changes)
-        (self.folder / "config").write_text(config.to_json())
+        keeper_config.write(self.folder / "config", config)
 
     def take(self) -> Manifest:
         """Store a scheduled or manual backup."""
@@ -191,9 +191,9 @@ class Owner(Unit):
     """A scheduler that owns its folder, signs its backups, and keeps two of them."""
 
     def configure(self, **changes: object) -> None:
-        (self.folder / "keys").write_text(KEYS.to_json())
+        keeper_config.write_secrets(self.folder, keys=KEYS)
         plain = {"interval": INTERVAL, "retention": "last=2", "application": "etcd"}
-        self.reconfigure(**plain | changes, keys=str(self.folder / "keys"))
+        self.reconfigure(**plain | changes, keys=KEYS.fingerprint)
 
     def take(self) -> Manifest:
         return memory_store.add(self.store, 0, self.etcd.written, KEYS)

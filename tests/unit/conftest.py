@@ -17,10 +17,8 @@ from etcd.admin import peer_port
 from hook import unit_status
 from hook.context import local_state, repair_log
 from hook.lifecycle import install, machine_owner
-from keeper import mode_file
 from machine import libraries
 from support import state_files
-from tls import deadline
 
 # Many tests parse the charm's YAML files, or run etcd-admin several times.
 yaml.safe_load = functools.partial(yaml.load, Loader=yaml.CSafeLoader)
@@ -38,8 +36,8 @@ def _own_machine(
     monkeypatch: pytest.MonkeyPatch, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
     folder = tmp_path_factory.getbasetemp()
-    emptied = unit_status.FILE, deadline.FILE, repair_log.FILE
-    kept = keeper_files.REASON, mode_file.FILE, local_state.MISSING_MOUNT_FILE
+    emptied = unit_status.FILE, repair_log.FILE
+    kept = keeper_files.REASON, local_state.MISSING_MOUNT_FILE
     state_files.redirect(monkeypatch, folder, *emptied, *kept)
     for file in emptied:
         file.remove()

@@ -142,7 +142,8 @@ class Keys(msgspec.Struct, frozen=True):
         return cls(made)
 
 
-_STORED = codec.Codec(Key, {"value": codec.Form(re.compile("([0-9a-f]{2}){1,64}"))})
+FORMS = {"value": codec.Form(re.compile("([0-9a-f]{2}){1,64}"))}
+_STORED = codec.Codec(Key, FORMS)
 
 
 _CANONICAL = json.JSONEncoder(  # built once: an archive may have 100,000 signatures to check

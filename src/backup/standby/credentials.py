@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING
 import msgspec
 from msgspec import structs
 
+from backup import keeper_files
 from backup.catalog import signing
 from backup.catalog.signing import Keys
-from machine import codec, state_file
-from machine.state_file import StateFile
+from machine import codec
 
 if TYPE_CHECKING:
     from backup.standby.documents import Notice
@@ -46,6 +46,10 @@ class Primary(msgspec.Struct, frozen=True):
     ca_keys: tuple[str, ...] = ()
     ca_replaced: bool = False
 
+    def to_json(self) -> str:
+        """Return the text for `Secrets.primary`."""
+        return _CODEC.to_json(self)
+
     def updated(self, update: Update | None) -> Primary:
         """Return these values after an update. Ignore an update that is older than they are."""
         if update is None or update.sequence < self.sequence:
@@ -79,10 +83,22 @@ class Primary(msgspec.Struct, frozen=True):
         return f"cannot follow the primary's new signing key from {day}. Run `juju refresh` there"
 
 
-FILE = StateFile(
-    state_file.CONFIG_DIR / "standby.json",
-    state_file.record(codec.Codec(Primary)),
-    default=None,
-    mode=0o600,
-    folder_mode=0o755,
-)
+_CODEC = codec.Codec(Primary)
+
+
+def parse(text: str) -> Primary | None:
+    """Return the values in `Secrets.primary`, or None if it is empty or damaged."""
+    try:
+        return _CODEC.read_json(text)
+    except ValueError:
+        return None
+
+
+def read() -> Primary | None:
+    """Return the primary that this unit's keeper follows, if any."""
+    return parse(keeper_files.SECRETS.read().primary)
+
+
+def write(primary: Primary | None) -> None:
+    """Have this unit's keeper follow a primary, or none."""
+    keeper_files.update(keeper_files.SECRETS, primary=primary.to_json() if primary else "")

@@ -95,7 +95,7 @@ def clean_option(value: Any) -> Any:
 
 def read_secrets() -> Iterator[str]:
     """Yield the credentials of the remotes and the backup signing keys that this unit holds."""
-    yield from (key.value for key in keeper_files.KEYS.read().keys)
-    for file in (keeper_files.REMOTE, keeper_files.CHOSEN, keeper_files.COPY):
-        if settings := file.read():
-            yield from settings.secrets
+    stored = keeper_files.SECRETS.read()
+    yield from (key.value for key in stored.keys.keys)
+    for settings in filter(None, (stored.remote, stored.chosen, stored.copy)):
+        yield from settings.secrets

@@ -74,9 +74,8 @@ def for_unit(unit: str, since: float) -> Sections:
         "config/etcd.conf.yaml": etcd_config.CONFIG.read_text,
         "config/etcd.service": service.UNIT_FILE.read_text,
         "config/start.sh": service.START_SCRIPT.read_text,
-        "config/keeper.json": functools.partial(_record, keeper_files.CONFIG.path),
+        "config/keeper.json": functools.partial(_record, keeper_files.INPUTS.path),
         "config/admin.json": functools.partial(_record, admin_command.CONFIG_FILE.path),
-        "config/maintenance.json": functools.partial(_record, maintenance_store.INSTRUCTIONS.path),
         "logs/etcd.log": lambda: redaction.clean_etcd_log(_journal(service.UNIT, start)),
         "logs/keeper.log": lambda: redaction.clean_message(_journal(systemd_unit.UNIT, start)),
         "logs/charm.log": lambda: redaction.clean_message(_juju_log(unit, start)),
@@ -129,7 +128,7 @@ def _metrics() -> str:
     If that page is turned off or unavailable, return etcd's own metrics page.
     """
     with AdminConfig.read().client() as client:
-        config = keeper_files.CONFIG.read()
+        config = keeper_files.read_config()
         if config and config.metrics_port:
             url = etcd_config.url(keeper_files.METRICS_HOST, config.metrics_port)
             with contextlib.suppress(ValueError, errors.EtcdError):

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 import errors
+from backup import keeper_files
 from backup.catalog.listing import format_duration
 from cluster.modes import table
 from commands.diagnostics.usage_growth import Growth, Sources
@@ -19,7 +20,6 @@ from etcd.admin.formatting import format_size, format_table, wrap
 from etcd.server import config as etcd_config
 from etcd.server import host as machine_host
 from etcd.usage import forecast, scan, trend
-from keeper.maintenance import store as maintenance_store
 from values import durations
 from values.invalid import InvalidValueError
 
@@ -118,8 +118,7 @@ class _Database(msgspec.Struct, frozen=True):
 def _usage(host: Host, **params: Any) -> CommandResult:
     """Show what fills the database, and when it will be full."""
     request = UsageRequest(**params)
-    instructions = maintenance_store.INSTRUCTIONS.read()
-    cleans_up = bool(instructions and instructions.options.recover_nospace)
+    cleans_up = keeper_files.INPUTS.read().maintenance.recover_nospace
     cleans_up = cleans_up and table.TASKS["maintenance"].allow(host.mode)
     sources = Sources(host.backups)
     return run(host.client, host.root.etcd_dir, sources, request, cleans_up=cleans_up)

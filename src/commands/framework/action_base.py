@@ -9,13 +9,13 @@ import msgspec
 from msgspec import structs
 
 import errors
+from backup import keeper_files
 from cluster.model.mode import Mode
 from commands.framework import parameters
 from hook.context.settings import SettingsError
 from hook.context.unit import Node
 from hook.lifecycle.admin_command import AdminConfig
 from hook.run import Charm
-from keeper import mode_file
 from machine import untrusted
 from values import juju_run
 from values.juju_run import format_params
@@ -102,7 +102,7 @@ class ActionHost(msgspec.Struct, dict=True):
         try:
             return self.node.mode
         except SettingsError:  # `health` on a standby needs no valid options.
-            return mode_file.read().mode
+            return keeper_files.INPUTS.read().mode
 
     @property
     def application(self) -> str:

@@ -13,14 +13,13 @@ from msgspec import structs
 from backup import create, keeper_files, worker
 from backup.admin.operations import Operations
 from backup.local.catalog import LocalCatalog
+from backup.remote import rclone
 from cluster.model.mode import Mode
 from commands.framework import progress_bar
-from errors import BackupError
 from etcd.datadir.root import DataRoot
 from etcd.server import service
 from hook.lifecycle import admin_command
 from hook.lifecycle.admin_command import AdminConfig
-from keeper import mode_file
 from machine import untrusted
 
 if TYPE_CHECKING:
@@ -38,7 +37,7 @@ class AdminHost(msgspec.Struct):
     @property
     def mode(self) -> Mode:
         """See `Host`."""
-        return mode_file.read().mode
+        return keeper_files.INPUTS.read().mode
 
     @property
     def application(self) -> str:
@@ -53,7 +52,7 @@ class AdminHost(msgspec.Struct):
     @property
     def caller(self) -> str:
         """See `Host`."""
-        unit = keeper_config().unit
+        unit = keeper_files.INPUTS.read().config.unit
         person = os.environ.get("SUDO_USER", "")
         return f"{person} on {unit}" if person.isprintable() and person else unit
 
@@ -63,12 +62,13 @@ class AdminHost(msgspec.Struct):
 
     def backups(self) -> Operations:
         """See `Host`. The remote is the one that the actions use."""
-        config = keeper_config()
-        if keeper_files.CHOSEN.exists():
-            config = structs.replace(config, remote=str(keeper_files.CHOSEN))
-        usable = config.remote and not config.unavailable_reason
+        config = keeper_files.INPUTS.read().config
+        chosen = keeper_files.SECRETS.read().chosen
+        remote = None
+        if (chosen or config.remote) and not config.unavailable_reason:
+            remote = rclone.Remote(chosen) if chosen else config.root()
         return Operations(
-            remote=config.root() if usable else None,
+            remote=remote,
             unavailable_reason=config.unavailable_reason or keeper_files.NO_REMOTE,
             local=LocalCatalog(config.unit, config.data_root),
             folder=config.folder,
@@ -80,7 +80,7 @@ class AdminHost(msgspec.Struct):
             claimant=config.claimant,
             compact=config.compact,
             archives=bool(config.archive_interval),
-            copy=config.copy_root() if usable else None,
+            copy=config.copy_root() if remote else None,
             cluster=structs.replace(
                 worker.cluster_from_config(config), tls=admin_command.admin_tls()
             ),
@@ -88,22 +88,10 @@ class AdminHost(msgspec.Struct):
 
     def expiries(self) -> Mapping[str, float]:
         """See `Host`."""
-        config = keeper_files.CONFIG.read()
+        config = keeper_files.read_config()
         return dict(config.certificates) if config else {}
 
     def say(self, message: str) -> None:
         """See `Host`."""
         progress_bar.clear()
         sys.stderr.write(f"{untrusted.printable(message, lines=True)}\n")
-
-
-def keeper_config() -> keeper_files.Config:
-    """Return the keeper's configuration. Raise BackupError if there is none yet."""
-    try:
-        return keeper_files.CONFIG.load()
-    except OSError as error:
-        raise BackupError(
-            f"no backups are configured on this unit: {keeper_files.CONFIG} cannot be read"
-        ) from error
-    except ValueError as error:
-        raise BackupError(str(error)) from error

@@ -21,7 +21,7 @@ _RELIST = 2.0  # seconds between two listings of the archive
 @registry.action("compact")
 def compact(host: Host, revision: int, physical: bool, force: bool) -> CommandResult:
     """Discard the history before a revision. 0 means the current revision."""
-    config = keeper_files.CONFIG.read()
+    config = keeper_files.read_config()
     with host.client() as client:
 
         def check(chosen: int) -> None:

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import contextlib
 import math
-import pathlib
 import time
 from typing import TYPE_CHECKING
 
@@ -87,7 +86,7 @@ def _check_cluster(host: Host, mode_keys: Mapping[str, str], now: float) -> Comm
     """Check the cluster and this unit. `mode_keys` are the results that describe the mode."""
     unit = generation.unit_name(host.config.member)
     days = {name: int((end - now) // certificate.DAY) for name, end in host.expiries().items()}
-    config = keeper_files.CONFIG.read()
+    config = keeper_files.read_config()
     with host.client() as client:
         found = admin_health.check_health(
             client, host.config.quota, days, config.free_bytes if config else None
@@ -182,7 +181,7 @@ def _check_backups(
         text = "Scheduled backups to the remote are off" if config.remote else _NO_REMOTE
     archived = archiver.summary(now, status) or current.archive_note
     found = {"backups": "\n".join(filter(None, (text, archived)))}
-    if config and (remote := _describe_remotes(config)):
+    if remote := _describe_remotes():
         found["remote"] = remote
     if local:
         found["local-snapshots"] = local
@@ -200,10 +199,10 @@ def _describe_risk(config: keeper_files.Config | None, seconds: float) -> str:
     return f"at most the last {listing.format_duration(math.ceil(seconds))} of writes"
 
 
-def _describe_remotes(config: keeper_files.Config) -> str:
+def _describe_remotes() -> str:
     """Return the remotes that the keeper uses, and whether each is encrypted."""
-    paths = (pathlib.Path(each) for each in (config.remote, config.copy) if each)
-    found = filter(None, (keeper_files.REMOTE.at(path).read() for path in paths))
+    stored = keeper_files.SECRETS.read()
+    found = filter(None, (stored.remote, stored.copy))
     return "; copies in ".join(settings.description for settings in found)
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from backup import keeper_files
 from cluster.model.view import DiskFacts, Service
 from etcd.admin import formatting
 from etcd.offline import integrity
@@ -11,7 +12,6 @@ from etcd.server import service
 from hook.backups import fencing
 from hook.context.unit import Node
 from keeper import fencing as keeper_fencing
-from keeper.fencing import KNOWN_PEERS_FILE
 from values import juju_run, plurals
 
 if TYPE_CHECKING:
@@ -23,7 +23,7 @@ def check_other_members(node: Node, chosen: str) -> tuple[dict[str, str], str]:
 
     The recovery needs the machine of the `chosen` unit, so the advice is never to switch it off.
     """
-    known = KNOWN_PEERS_FILE.read()
+    known = keeper_files.INPUTS.read().peers
     members: Mapping[str, str] = known.members if known is not None else {}
     without_address: list[str] = []
     if not members:

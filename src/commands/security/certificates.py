@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from msgspec import structs
 
+from backup import keeper_files
 from commands.framework import registry
 from commands.framework.result import CommandResult
 from etcd.admin import formatting
@@ -20,7 +21,7 @@ if TYPE_CHECKING:
 def _certificates(host: ActionHost) -> CommandResult:
     found = list_certificates(host.node.certificates)
     now = time.time()
-    if near := deadline.announced(deadline.FILE.read(), now):
+    if near := deadline.announced(keeper_files.SECRETS.read().deadlines, now):
         text = "\n".join(each.describe(now) for each in near)
         found = structs.replace(found, results={"deadlines": text})
     return found

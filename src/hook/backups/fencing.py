@@ -8,10 +8,12 @@ from __future__ import annotations
 import logging
 from typing import TYPE_CHECKING
 
+from backup import keeper_files
+from backup.keeper_files import KnownPeers
 from cluster.model import generation
 from etcd.server import service
 from keeper import fencing
-from keeper.fencing import KNOWN_PEERS_FILE, KnownPeers
+from machine import codec
 from tls import generation_uri
 from tls.generation_uri import GenerationId
 
@@ -27,9 +29,9 @@ log = logging.getLogger(__name__)
 _MAX_FORMER = 24  # former members to remember
 
 
-def write_fence_config(node: ObservedNode) -> bool:
-    """Write the current and former members for the keeper. Return whether the file changed."""
-    before = KNOWN_PEERS_FILE.read()
+def write_fence_config(node: ObservedNode) -> None:
+    """Write the current and former members for the keeper."""
+    before = keeper_files.INPUTS.read().peers
     units = {u.peer_url: u.name for u in node.peers.units() if u.peer_url}
     members = dict(before.members) if before else {}
     if node.members is not None:
@@ -40,7 +42,7 @@ def write_fence_config(node: ObservedNode) -> bool:
     former = {u: name for u, name in former.items() if u != node.peer_url and u not in members}
     former = dict(list(former.items())[-_MAX_FORMER:])
     known = KnownPeers(str(service.UNIT_DIR), str(node.root.path), members, former)
-    return KNOWN_PEERS_FILE.write(known)
+    keeper_files.update(keeper_files.INPUTS, peers=known)
 
 
 def _other_members(
@@ -52,6 +54,7 @@ def _other_members(
         for m in members
         if m.name != own
         for url in m.peer_urls
+        if codec.Form().allows(url)  # A client chose it, and must not invalidate the whole file.
     }
 
 
@@ -60,7 +63,7 @@ def old_members_still_serving(node: Node) -> tuple[str, ...]:
 
     Members that cannot be reached are left out.
     """
-    known = KNOWN_PEERS_FILE.read()
+    known = keeper_files.INPUTS.read().peers
     committed = node.peers.generation()
     if known is None or committed is None:
         return ()

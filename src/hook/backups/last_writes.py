@@ -56,18 +56,15 @@ DEADLINE = StateFile(
 )
 
 
-def archive_replaced(
-    kept: RetainedData, config_file: pathlib.Path = keeper_files.CONFIG.path
-) -> None:
+def archive_replaced(kept: RetainedData) -> None:
     """Upload the revisions of a replaced cluster that the archive lacks, if archiving is on.
 
     If the remote is unreachable, the segments are left for the keeper to upload. Other errors are
     logged and not raised, because they must not hold up the new cluster.
 
-    `kept` is this unit's data of that cluster. The keeper's `config_file` says where it was
-    archived.
+    `kept` is this unit's data of that cluster.
     """
-    config = keeper_files.CONFIG.at(config_file).read()
+    config = keeper_files.read_config()
     if config is None or config.off or not config.archive_interval or kept.stamp is None:
         return
     data_dir = kept.path / inspection.ETCD_DIR
@@ -103,10 +100,10 @@ def save_before_removal(show: Callable[[str], None], *, only_if_running: bool = 
         only_if_running: do not begin if etcd is stopped, as it is once the member has left a
             cluster that continues.
     """
-    config = keeper_files.CONFIG.read()
-    if config is None or config.takeover:  # After a takeover's removal, the old members continue.
-        return
     try:
+        config = keeper_files.read_config()
+        if config is None or config.takeover:  # The old members of a takeover continue.
+            return
         deadline = DEADLINE.read()
         is_running = service.state() is Service.RUNNING
         if not is_running and (deadline == 0 or (deadline is None and only_if_running)):

@@ -99,10 +99,7 @@ def record_auth(node: ObservedNode) -> None:
         log.debug("Cannot determine whether authentication is enabled: %s", error)
         return
     node.peers.set_state(AUTH_KEY, "on" if enabled else "")
-    if enabled:
-        keeper_files.AUTH_RECORDED.write("")
-    else:
-        keeper_files.AUTH_RECORDED.remove()
+    keeper_files.update(keeper_files.INPUTS, auth_recorded=enabled)
 
 
 class Backups:
@@ -130,7 +127,7 @@ class Backups:
         second = selection.choose(selection.OFF, settings.backup_copy_remote, *way)
         model = charm.model
         secret = rclone_config.read_fields(model, charm.config, encryption.OPTION)
-        stored = keeper_files.REMOTE.read() if secret else None
+        stored = keeper_files.SECRETS.read().remote if secret else None
         chosen, second = selection.encrypt((chosen, second), secret, stored)
         copy = selection.choose_copy(chosen, second)
         folder = repository.folder(model.name, model.uuid, charm.app.name, settings.cluster_name)
@@ -146,14 +143,13 @@ class Backups:
         self.node.root.reclaim_ownership()  # See `keeper.backups.root_access`.
         publish_snapshots(self.node)
         scrapers = b"".join(operator_clients.scraper_certificates(self.node).values())
-        if scrapers or keeper_files.SCRAPERS.exists():
-            keeper_files.SCRAPERS.write(scrapers.decode())
+        keeper_files.update(keeper_files.INPUTS, scrapers=scrapers.decode())
         settings, problem = self._choose_keeper_remote()
         if settings:
             self._share_folder_memory(settings)
         self._track_related_remote(settings)
         unread = self._copy.state is selection.RemoteState.UNREADABLE
-        copy = keeper_files.COPY.read() if unread else self._copy.settings
+        copy = keeper_files.SECRETS.read().copy if unread else self._copy.settings
         systemd_unit.ensure(
             self.node.charm_dir,
             self._keeper_config(),
@@ -196,7 +192,7 @@ class Backups:
         state = self._chosen.state
         if state is selection.RemoteState.OFF:
             return None, None
-        before = keeper_files.REMOTE.read()
+        before = keeper_files.SECRETS.read().remote
         if settings is None:
             sentence = self._chosen.message
             if before and state is selection.RemoteState.INVALID:
@@ -317,7 +313,7 @@ class Backups:
     @functools.cached_property
     def keys(self) -> Keys:
         """The keys that sign this application's manifests, read once."""
-        return self.node.peers.ensure_backup_keys(keeper_files.KEYS.read())
+        return self.node.peers.ensure_backup_keys(keeper_files.SECRETS.read().keys)
 
     @property
     def claimant(self) -> Claimant:

@@ -11,6 +11,7 @@ import json
 import time
 from typing import TYPE_CHECKING
 
+from backup import keeper_files
 from cluster.analysis import wording
 from cluster.model.advisory import Advisory, Topic
 from etcd.server import config as etcd_config
@@ -46,9 +47,9 @@ def announce(node: Node, relation: Certificates, access: AccessRecord) -> tuple[
     try:
         found += _of_clients(node, relation, access) if node.peers.is_leader() else ()
     except PeerError:  # Juju's secrets are unavailable, so keep the previous list.
-        found = deadline.FILE.read()
+        found = list(keeper_files.SECRETS.read().deadlines)
     with contextlib.suppress(OSError):  # A full disk has its own status and alert.
-        deadline.FILE.write(found)
+        keeper_files.update(keeper_files.SECRETS, deadlines=tuple(sorted(found)))
     now = time.time()
     near = deadline.announced(found, now)
     return tuple(Advisory(Topic.EXPIRY, each.describe(now)) for each in near)

@@ -95,7 +95,7 @@ def restart_outdated_keeper() -> None:
 
     Unlike etcd, the keeper has no part in quorum, so it does not wait for the restart lock.
     """
-    if not keeper_files.CONFIG.exists():
+    if not keeper_files.INPUTS.exists():
         return
     outdated = libraries.outdated(systemd.service_pids(systemd_unit.UNIT), interpreter=True)
     if not outdated or apt.dpkg_in_progress():

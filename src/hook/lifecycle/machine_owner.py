@@ -40,7 +40,7 @@ ASIDE = pathlib.Path("/var/lib/etcd-before")
 # Where the status suggests copying an existing etcd's database. The path is on the leader's
 # machine, because the `restore` action reads only local files.
 _COPY = "/root/found"
-_CONFIGS = (etcd_config.CONFIG, etcd_config.CLOSED_CONFIG, keeper_files.CONFIG.path)
+_CONFIGS = (etcd_config.CONFIG, etcd_config.CLOSED_CONFIG, keeper_files.INPUTS.path)
 _CLEANUP_TIMEOUT = 900.0  # seconds; the clean-up waits for an installation and for etcd to stop
 _SKELETON = (".bash_logout", ".bashrc", ".profile")
 """The files that `useradd` puts in the data root if that is the home of an existing etcd user."""

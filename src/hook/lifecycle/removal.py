@@ -20,16 +20,13 @@ from typing import TYPE_CHECKING
 import errors
 from backup import keeper_files
 from backup.restore import peer_transfer
-from backup.standby import credentials
 from etcd.release import install, staging
 from etcd.server import config as etcd_config
 from etcd.server import hiding, service
 from hook.lifecycle import admin_command, machine_owner
-from keeper import mode_file, systemd_unit
-from keeper.fencing import KNOWN_PEERS_FILE
-from keeper.maintenance import store as maintenance_store
+from keeper import systemd_unit
 from machine import files, juju_exec, libraries, processes, sandbox, state_file, systemd
-from tls import client_archive, deadline, store
+from tls import client_archive, store
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -55,18 +52,9 @@ def paths_to_remove() -> tuple[pathlib.Path, ...]:
         etcd_config.CLOSED_CONFIG,
         service.START_SCRIPT,
         service.START_SCRIPT.with_name(service.CHECK_SCRIPT_NAME),
-        keeper_files.CONFIG.path,
-        keeper_files.REMOTE.path,
-        keeper_files.CHOSEN.path,
-        keeper_files.COPY.path,
-        keeper_files.KEYS.path,
-        maintenance_store.INSTRUCTIONS.path,
-        KNOWN_PEERS_FILE.path,
-        mode_file.FILE.path,
-        credentials.FILE.path,
-        keeper_files.STANDBY_UPDATE.path,
-        keeper_files.SCRAPERS.path,
-        deadline.FILE.path,
+        keeper_files.INPUTS.path,
+        keeper_files.SECRETS.path,
+        *keeper_files.list_old_paths(),  # in case their migration has failed
         libraries.NEEDRESTART_CONFIG,
         admin_command.CONFIG_FILE.path,
         admin_command.ETCDCTL_ENV,

@@ -22,7 +22,7 @@ from etcd.client.api import Client
 from etcd.datadir.root import DataRoot
 from etcd.release import install, staging
 from hook.reconcile import observe
-from keeper import mode_file, reporting
+from keeper import reporting
 from keeper.backups import root_access
 from keeper.maintenance import store as maintenance_store
 from machine import codec, files, state_file
@@ -123,7 +123,9 @@ def status_if_unchanged() -> str:
         flags = (keeper_files.AUTH_CHANGED, keeper_files.SNAPSHOTS_CHANGED)
         if any(flag.exists() for flag in flags) or drain.has_requests():
             return ""
-        mode_file.FILE.load()  # If it is missing or damaged, a full reconcile writes it.
+        # If one of these is missing or damaged, a full reconcile writes it.
+        keeper_files.INPUTS.load()
+        keeper_files.SECRETS.load()
         idle = FILE.load()
         report = maintenance_store.REPORT.read()
         repaired = any(at >= idle.at for at in (*report.recoveries, report.unarchived_at))

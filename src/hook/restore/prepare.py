@@ -150,7 +150,7 @@ def _fetch(
         remote, other = backups.remotes_for(detail)
     source = _source(node, detail)
     tls = node.peer_tls_paths()
-    keys = node.peers.ensure_backup_keys(keeper_files.KEYS.read())
+    keys = node.peers.ensure_backup_keys(keeper_files.SECRETS.read().keys)
     fetched = fetch.fetch(source, directory, remote, tls, other, keys)
     if fetched.warning:  # An automatic recovery has no action result to show it in.
         log.warning("%s", fetched.warning)

@@ -162,7 +162,7 @@ def build(model: ops.Model, node: Node, folder: str) -> Export:
     return Export(
         folder=folder,
         interval=node.settings.archive_interval,
-        keys=peers.ensure_backup_keys(keeper_files.KEYS.read()),
+        keys=peers.ensure_backup_keys(keeper_files.SECRETS.read().keys),
         client_ca={k: v for k, v in authorities.to_secret().items() if k.startswith("client-")},
         issued=issued.to_text(operator_clients.issued_certificates(node)),
         revoked=peers.revoked(),
@@ -208,7 +208,7 @@ def read(model: ops.Model, node: Node) -> Export:
 
 def followed_folder(peers: Peers) -> str:
     """Return the folder that this standby follows, or "". Earlier revisions kept it in a file."""
-    primary = credentials.FILE.read()
+    primary = credentials.read()
     return peers.role_record().primary or (primary.folder if primary else "")
 
 

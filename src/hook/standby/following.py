@@ -27,7 +27,7 @@ def follow_primary(model: ops.Model, node: PreparedNode, backups: Backups) -> st
     _record_role(node.peers, primary.folder)
 
     if export.followed_folder(node.peers):  # No mirror may exist before the role is stored.
-        credentials.FILE.write(primary)
+        credentials.write(primary)
     elif disks := [unit.name for unit in node.peers.units() if unit.token]:
         return f"{disks[0]} has the data of a cluster. Remove that unit, or reset {export.OPTION}"
     return backups.refusal

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 import background
 import errors
+from backup import keeper_files
 from backup.remote.error_map import RemoteError
 from backup.standby import credentials, documents, follower
 from cluster.modes import promotion
@@ -55,7 +56,8 @@ def find(backups: Backups, record: RoleRecord) -> tuple[str, str]:
 def give(backups: Backups, own: Promotion, application: str) -> None:
     """On a standby, write its order. Raise `errors.EtcdError` if clients must stay blocked."""
     try:
-        primary = credentials.FILE.load()
+        if (primary := credentials.read()) is None:
+            raise BackupError(f"{keeper_files.SECRETS} lacks the primary's export")
         folder = follower.Follower(backups.remote(), primary, backups.workdir).documents
         if not (problem := promotion.describe_late_rival(folder.read_promotion(), own)):
             folder.write_promotion(own.order)

@@ -43,13 +43,13 @@ def write_update(model: ops.Model, node: Node, folder: str) -> None:
     Raises:
         OSError: the file cannot be written.
     """
-    file = keeper_files.STANDBY_UPDATE
     current = record_export(model, node, folder)
     if not current.keys:
         return  # Juju cannot find their secret now.
-    written = updates.parse(file.read(), current.keys)
+    written = updates.parse(keeper_files.SECRETS.read().standby_update, current.keys)
     if not written or (written.sequence, written.export) != (
         current.sequence,
         current.fingerprint,
     ):
-        file.write(export.to_update(current).to_bytes())
+        data = export.to_update(current).to_bytes()
+        keeper_files.update(keeper_files.SECRETS, standby_update=data)

@@ -34,7 +34,7 @@ def configure(model: ops.Model, node: PreparedNode, backups: Backups) -> BackupP
 
         publishing.write_update(model, node, backups.folder)
     else:
-        keeper_files.STANDBY_UPDATE.remove()
+        keeper_files.update(keeper_files.SECRETS, standby_update=b"")
     if node.runs("follow_primary"):
         from hook.standby import following
 
@@ -58,7 +58,7 @@ def _serves_restored_cluster(node: Node) -> bool:
 
 
 def _remove_standby_files(backups: Backups) -> None:
-    credentials.FILE.remove()
+    credentials.write(None)
     standby_status.FILE.remove()
     files.remove(backups.workdir / keeper_files.MIRROR_FOLDER)
 

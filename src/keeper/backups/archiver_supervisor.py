@@ -26,6 +26,19 @@ log = logging.getLogger("etcd-keeper")
 _STABLE_AFTER = 120.0  # seconds that a restarted archiver must run before it counts as working
 
 
+def _select_settings(config: keeper_files.Config) -> tuple[object, ...]:
+    """Return all that a running archiver, or the watch for its successor, takes from `config`.
+
+    Both keep the configuration that they started with, so any change here needs a restart.
+    """
+    cluster = config.generation, config.token, config.application, config.takeover
+    member = config.member, config.local, config.endpoints, config.data_root
+    # A connection keeps the certificate and the CAs that it was opened with.
+    tls = config.tls, config.certificates.get("client"), config.ca_fingerprint
+    remote = config.secrets, config.remote, config.folder, config.keys
+    return cluster, member, tls, remote, config.archive_interval, bool(config.export_fingerprint)
+
+
 class ArchiverSupervisor:
     """Runs one archiver process while this unit is elected to take backups."""
 
@@ -43,8 +56,8 @@ class ArchiverSupervisor:
         self._clock = host.clock
         self._status = archiver_status.FILE.at(status)
         self._process: ArchiverProcess | None = None
-        self._config: keeper_files.Config | None = None  # that of the running archiver
         self._base_revision = 0  # the revision after which that archiver looks for gaps
+        self._settings: tuple[object, ...] | None = None  # those of the running archiver
         self._task = background.Task("archiver")
         self._started_at = 0.0  # the monotonic time at which the current process started
         self._wanted_since = 0.0  # the Unix time since which this unit should have been archiving
@@ -69,13 +82,13 @@ class ArchiverSupervisor:
         went_back = base is not None and base.revision < self._base_revision
         if self._process and (self._process.is_replaced or went_back):  # Neither is a fault.
             self.close()
-        wanted = config if base and config.archive_interval else None
+        wanted = _select_settings(config) if base and config.archive_interval else None
         ended = self._process is not None and self._process.has_exited
-        if wanted == self._config and not ended:
+        if wanted == self._settings and not ended:
             if self._clock.monotonic() - self._started_at > _STABLE_AFTER:
                 self._task.record_success()
             return False
-        if wanted == self._config:
+        if wanted == self._settings:
             self._record_exit()
             self._stop_process()
         else:
@@ -83,10 +96,10 @@ class ArchiverSupervisor:
             self._wanted_since = self._clock.time()
         if base is None or wanted is None:
             return False
-        self._process = self._etcd.start_archiver(wanted, base, self._status.path)
+        self._process = self._etcd.start_archiver(config, base, self._status.path)
         self._started_at = self._clock.monotonic()
-        self._config = config
         self._base_revision = base.revision
+        self._settings = wanted
         log.info("Started the archiver on this unit")
         return True
 
@@ -136,7 +149,7 @@ class ArchiverSupervisor:
 
     def _stop_process(self) -> None:
         process = self._process
-        self._process = self._config = None
+        self._process = self._settings = None
         if process is None:
             return
         process.stop()

@@ -54,7 +54,8 @@ class CopyJob(msgspec.Struct, frozen=True):
     def trigger(self) -> tuple[str, str, bool]:
         """The facts whose change calls for a round at once."""
         verified = self.primary.listing.protected_backup
-        return self.config.remote_fingerprint, verified.id if verified else "", self.elected
+        secrets = f"{self.config.remote} {self.config.copy} {self.config.keys}"
+        return secrets, verified.id if verified else "", self.elected
 
 
 class Rounds(msgspec.Struct, frozen=True):

@@ -69,9 +69,9 @@ class BackupFolder:
 
     def is_for(self, config: Config, cluster_id: int) -> bool:
         """Return whether a configuration names the same folder, for the same cluster."""
-        place = config.remote, config.remote_fingerprint, config.folder, cluster_id
+        place = config.remote, config.keys, config.folder, cluster_id
         own = self.config
-        return place == (own.remote, own.remote_fingerprint, own.folder, self.cluster_id)
+        return place == (own.remote, own.keys, own.folder, self.cluster_id)
 
     def suspect_revert(self) -> None:
         """Have the next `read` compare the archive with the cluster again.

@@ -59,7 +59,7 @@ class BackupScheduler:
     def __init__(
         self,
         trigger_hook: Callable[[], object],
-        config: pathlib.Path = keeper_files.CONFIG.path,
+        config: pathlib.Path = keeper_files.INPUTS.path,
         status: pathlib.Path = keeper_status.FILE.path,
         cache: pathlib.Path = keeper_files.MANIFEST_CACHE,
         host: KeeperHost = REAL,
@@ -168,14 +168,16 @@ class BackupScheduler:
 
     def _read_config(self) -> keeper_files.Config | None:
         try:
-            config = keeper_files.CONFIG.at(self._config_file).load()
+            config = keeper_files.INPUTS.at(self._config_file).load().optional_config
         except FileNotFoundError:
+            config = None
+        if config is None:
             return None
         before = self._config
         self._config = config
         if config != before:
             self._election.disconnect()
-            self._set_timers(listed_at=0.0, backup_failed_at=0.0)
+            self._set_timers(listed_at=0.0, backup_failed_at=0.0, pruned_at=0.0)
         # Clean up the working directories only at start-up. Later, the thread that copies backups
         # to the secondary remote may be using `own_workdir`.
         if before is None:

@@ -18,19 +18,17 @@ from etcd.client import raft_entries
 from etcd.client.api import Client
 from etcd.datadir import inspection
 from etcd.datadir.root import DataRoot
-from keeper.maintenance import store
 from machine import disks
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from cluster.maintenance.room import Room
-    from keeper.maintenance.maintainer import MaintenancePaths
 
 log = logging.getLogger("etcd-keeper")
 
 INTERVAL = 2.0  # seconds between polls, which read only directories
-_STEP_TIME = 30.0  # seconds of work before the instructions are read again
+_STEP_TIME = 30.0  # seconds of work before the inputs are read again
 _MAX_LAG = 8 * raft_entries.BATCH  # entries; etcd keeps 5,000 for a member that is behind
 _STATUS_TIMEOUT = 2.0  # seconds
 
@@ -38,16 +36,13 @@ _STATUS_TIMEOUT = 2.0  # seconds
 class DiskSpace:
     """Watches this unit's data disk."""
 
-    def __init__(self, trigger_hook: Callable[[], object], paths: MaintenancePaths) -> None:
+    def __init__(self, trigger_hook: Callable[[], object]) -> None:
         self._trigger_hook = trigger_hook
-        self._paths = paths
         self._findings = (False, False)
 
-    def poll(self) -> None:
+    def poll(self, inputs: keeper_files.Inputs) -> None:
         """Trigger a hook if the unit's status must change, and release the WAL if that is due."""
-        config = keeper_files.CONFIG.at(self._paths.config).read()
-        if config is None:  # The charm has not configured the keeper yet.
-            return
+        config = inputs.config
         room = _measure(config)
         findings = (room.needs_warning, bool(disks.describe_full(config.data_root)))
         if findings != self._findings:
@@ -55,8 +50,7 @@ class DiskSpace:
             self._trigger_hook()
         if not room.needs_raft_snapshot():
             return
-        instructions = store.INSTRUCTIONS.at(self._paths.instructions).read()
-        if instructions and policy.may_free_space(instructions.options, instructions.hold):
+        if policy.may_free_space(inputs.maintenance, inputs.hold):
             try:
                 _release_wal(config)
             except errors.EtcdError as error:  # The monitor reports what is wrong.

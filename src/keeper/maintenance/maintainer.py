@@ -44,6 +44,7 @@ if TYPE_CHECKING:
     import pathlib
     from collections.abc import Callable
 
+    from backup.keeper_files import Inputs
     from etcd.client.responses import EndpointStatus
 
 log = logging.getLogger("etcd-keeper")
@@ -83,9 +84,8 @@ class MaintenancePaths(msgspec.Struct, frozen=True):
     `lock` is the lock file that prevents a snapshot and a defragmentation from overlapping.
     """
 
-    config: pathlib.Path = keeper_files.CONFIG.path
+    config: pathlib.Path = keeper_files.INPUTS.path
     status: pathlib.Path = keeper_status.FILE.path
-    instructions: pathlib.Path = store.INSTRUCTIONS.path
     report: pathlib.Path = store.REPORT.path
     timeline: pathlib.Path = store.TIMELINE.path
     lock: pathlib.Path = create.LOCK
@@ -139,24 +139,21 @@ class Maintainer:
         self._full_since = self._queued_since = time.monotonic()
         self._down_since = math.inf
 
-    def poll(self) -> float:
+    def poll(self, inputs: Inputs) -> float:
         """Take at most one step, and return the seconds until the next poll."""
-        instructions = store.INSTRUCTIONS.at(self._paths.instructions).read()
-        if instructions is None or service.blocks_clients():
+        if service.blocks_clients():
             return _INTERVAL
-        config = keeper_files.CONFIG.at(self._paths.config).read()
-        if config is None:
-            return _INTERVAL
+        config = inputs.config
         try:
             if self._first_poll:
                 self._first_poll = False
                 hidden_defrag.resume_hiding(config.local, config.tls)
             with Client([config.local, *config.endpoints], config.tls) as client:
                 here = client.status(config.local)
-                if self._serve_request(client, config, instructions, here):
+                if self._serve_request(client, inputs, here):
                     return _ACTIVE_INTERVAL
-                soon = self._make_room(client, config, instructions, here)
-                return min(soon, self._poll(client, config, instructions, here))
+                soon = self._make_room(client, inputs, here)
+                return min(soon, self._poll(client, inputs, here))
         except errors.EtcdError as error:  # the monitor and the watchdog report what is wrong
             log.log(
                 logging.WARNING if self.report.state in _ACTIVE else logging.DEBUG,
@@ -165,36 +162,24 @@ class Maintainer:
             )
             return _INTERVAL
 
-    def _serve_request(
-        self,
-        client: Client,
-        config: keeper_files.Config,
-        instructions: store.Instructions,
-        here: EndpointStatus,
-    ) -> bool:
+    def _serve_request(self, client: Client, inputs: Inputs, here: EndpointStatus) -> bool:
         """Serve a request from the `defrag` action, and return whether there was one."""
         if blocking.is_allowed(here.db_size, alarm=bool(here.errors)):
             return False  # The action defragments this member online.
         if not defrag_request.accept(client, here.member_id):
             return False
-        now = self._observe(client, config, instructions, here)
+        now = self._observe(client, inputs, here)
         outcome = hidden_defrag.serve_request(
-            client, config.local, now, instructions.paused, self._trigger_hook
+            client, inputs.config.local, now, inputs.mode.paused, self._trigger_hook
         )
         defrag_request.finish(client, here.member_id, *outcome)
         return True
 
-    def _make_room(
-        self,
-        client: Client,
-        config: keeper_files.Config,
-        instructions: store.Instructions,
-        here: EndpointStatus,
-    ) -> float:
+    def _make_room(self, client: Client, inputs: Inputs, here: EndpointStatus) -> float:
         """Compact the history that has no room. Return the seconds until the next poll."""
-        options = instructions.options
-        data_dir = DataRoot(config.data_root).etcd_dir
-        if here.errors or not policy.may_free_space(options, instructions.hold):
+        options = inputs.maintenance
+        data_dir = DataRoot(inputs.config.data_root).etcd_dir
+        if here.errors or not policy.may_free_space(options, inputs.hold):
             self._in_burst = False
             return _INTERVAL
         room = host.measure_room(data_dir, here.db_in_use)
@@ -203,7 +188,7 @@ class Maintainer:
             return retention.expired_revision(options, client.revision(), self._timeline)
 
         own = self._excess.find(client, room, data_dir, expired)
-        archived = survey.archived_revision(config, here.cluster_id, self._paths.status)
+        archived = survey.archived_revision(inputs.config, here.cluster_id, self._paths.status)
         wanted = max(own, excess_history.read_request(client)) if archived else own
         if wanted:
             history = History(expired=expired(), archived=archived)
@@ -225,14 +210,8 @@ class Maintainer:
         soon = room.is_tight(abs(rate)) or (changing and room.is_limited_by_disk)
         return _ACTIVE_INTERVAL if soon else _INTERVAL
 
-    def _poll(
-        self,
-        client: Client,
-        config: keeper_files.Config,
-        instructions: store.Instructions,
-        here: EndpointStatus,
-    ) -> float:
-        if instructions.options.keep_seconds:
+    def _poll(self, client: Client, inputs: Inputs, here: EndpointStatus) -> float:
+        if inputs.maintenance.keep_seconds:
             self._sample_revision(here.cluster_id, client.revision())
         full = any("NOSPACE" in error for error in here.errors)
         if not full:
@@ -240,17 +219,17 @@ class Maintainer:
             self._down_since = math.inf
             self._compactions = 0
             self._scanner.reset()
-            if not policy.is_fragmented(here.db_size, here.db_in_use, instructions.options):
+            if not policy.is_fragmented(here.db_size, here.db_in_use, inputs.maintenance):
                 self._last = None
                 self._publish(Decision(MaintenanceState.IDLE), full=False, in_use=here.db_in_use)
                 return _INTERVAL
             if self._in_burst or not self._survey_due():
                 return _INTERVAL
-        now = self._observe(client, config, instructions, here)
+        now = self._observe(client, inputs, here)
         decision = policy.decide(now)
         match decision.step:
             case Defragment():
-                self._defragment_if_still_due(client, config, now)
+                self._defragment_if_still_due(client, inputs.config, now)
                 return _ACTIVE_INTERVAL
             case Compact() as step:
                 self._publish(decision, full=True, in_use=now.own.in_use)
@@ -265,7 +244,7 @@ class Maintainer:
                 )
                 self._publish(decision, full=False, in_use=now.own.in_use)
             case None if decision.state is MaintenanceState.FULL:
-                contents = self._scanner.latest(config, now.options, now.own.in_use)
+                contents = self._scanner.latest(inputs.config, now.options, now.own.in_use)
                 self._publish(decision, full=True, in_use=now.own.in_use, contents=contents)
             case None:
                 self._publish(decision, full=now.full, in_use=now.own.in_use)
@@ -284,7 +263,7 @@ class Maintainer:
             *_ACTIVE,
         ):
             return True
-        changed = self._paths.instructions.stat().st_mtime > time.time() - 2 * _INTERVAL
+        changed = self._paths.config.stat().st_mtime > time.time() - 2 * _INTERVAL
         return changed or time.monotonic() - self._surveyed_at >= _RECHECK
 
     # Observing
@@ -297,34 +276,28 @@ class Maintainer:
             store.try_write(store.TIMELINE.at(self._paths.timeline), self._timeline)
             self._saved_at = now
 
-    def _observe(
-        self,
-        client: Client,
-        config: keeper_files.Config,
-        instructions: store.Instructions,
-        here: EndpointStatus,
-    ) -> Situation:
+    def _observe(self, client: Client, inputs: Inputs, here: EndpointStatus) -> Situation:
         """Measure the cluster, and return the facts from which the maintenance policy decides."""
         found = survey.take_survey(client, here)
-        options = instructions.options
+        options = inputs.maintenance
         self._track_progress(found)
         history = History()
         if found.full:
             history = History(
                 found.compacted,
                 retention.expired_revision(options, client.revision(), self._timeline),
-                survey.archived_revision(config, here.cluster_id, self._paths.status),
+                survey.archived_revision(inputs.config, here.cluster_id, self._paths.status),
             )
         now = Situation(
             own=found.own,
             others=found.others,
             leader=found.leader,
-            units=config.units,
+            units=inputs.config.units,
             now=time.time(),
-            free_disk=config.free_bytes or 0,
+            free_disk=inputs.config.free_bytes or 0,
             full=found.full,
             options=options,
-            hold=instructions.hold,
+            hold=inputs.hold,
             history=history,
             past=self._recall(),
         )
@@ -420,10 +393,10 @@ class Maintainer:
             elif stack.enter_context(create.member_lock(self._paths.lock)):
                 if planned:
                     stack.enter_context(self._drained(before.own.name))
-                instructions = store.INSTRUCTIONS.at(self._paths.instructions).read()
-                if instructions is None:
+                inputs = keeper_files.INPUTS.at(self._paths.config).read()
+                if inputs.optional_config is None:
                     return
-                now = self._observe(client, config, instructions, client.status(config.local))
+                now = self._observe(client, inputs, client.status(config.local))
                 # Do not wait again for the database size to settle. A busy cluster may have been
                 # compacted again meanwhile, but that does not harm the defragmentation.
                 decision = policy.decide(structs.replace(now, settled=True))

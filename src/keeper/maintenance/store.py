@@ -1,13 +1,11 @@
-"""The files of automatic maintenance: the charm's instructions, and what the keeper has done."""
+"""The files in which automatic maintenance records what it has done and seen."""
 
 from __future__ import annotations
 
 import logging
 from typing import TypeVar
 
-import msgspec
-
-from cluster.maintenance.model import Hold, MaintenanceReport, Options
+from cluster.maintenance.model import MaintenanceReport
 from cluster.maintenance.retention import Timeline
 from machine import codec, state_file
 from machine.state_file import StateFile
@@ -15,25 +13,6 @@ from machine.state_file import StateFile
 log = logging.getLogger("etcd-keeper")
 _Record = TypeVar("_Record")
 
-
-class Instructions(msgspec.Struct, frozen=True):
-    """The charm's instructions for automatic maintenance.
-
-    `options` holds the operator's settings. `hold` names the charm operation, if any, that
-    maintenance must wait for. `paused` is only reported: during a pause, `options` turns all
-    maintenance off.
-    """
-
-    options: Options
-    hold: Hold = Hold.NONE
-    paused: bool = False
-
-
-INSTRUCTIONS = StateFile(
-    state_file.CONFIG_DIR / "maintenance.json",
-    state_file.record(codec.Codec(Instructions), indent=1),
-    default=None,
-)
 REPORT = StateFile(
     state_file.KEEPER_DIR / "maintenance.json",
     state_file.record(

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import concurrent.futures
 import contextlib
+import itertools
 import logging
 import math
 import time
@@ -20,7 +21,6 @@ from backup.standby.documents import Documents, Notice
 from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import FenceRecord
 from etcd.server import service
-from keeper import mode_file
 from machine import systemd
 
 if TYPE_CHECKING:
@@ -45,27 +45,25 @@ class PrimaryLink:
     def __init__(
         self,
         trigger_hook: Callable[[], object],
-        config: pathlib.Path = keeper_files.CONFIG.path,
+        config: pathlib.Path = keeper_files.INPUTS.path,
         stop_etcd: Callable[[], object] = service.force_stop,
         *,
         copy: bool = False,
     ) -> None:
         self._copy = copy
         self._trigger_hook = trigger_hook
-        self._config = config
+        self._inputs = keeper_files.INPUTS.at(config)
         self._stop_etcd = stop_etcd
         self._read_at = -math.inf
         self._written: dict[str, tuple[Notice, float]] = {}
         self._order = self._obeyed = ""
 
-    def check(self) -> None:
+    def check(self, inputs: keeper_files.Inputs) -> None:
         """Read the remote if that is due. After a promotion, fence any data on this unit."""
-        config = keeper_files.CONFIG.at(self._config).read()
-        if config is None:
-            return
+        config = inputs.config
         if not (config.export_fingerprint and config.remote):
             return
-        record = mode_file.read(self._config).record.export(config.folder)
+        record = inputs.role.export(config.folder)
         due = time.monotonic() - self._read_at >= POLL_INTERVAL
         if due and (remote := config.copy_root() if self._copy else config.root()):
             self._read_at = time.monotonic()
@@ -74,7 +72,7 @@ class PrimaryLink:
                 if config.is_leader and not self._order:
                     self._write_notices(remote, config, record)
         if self._order:  # `reinstate` may have run while the remote was being read.
-            self._fence(config, mode_file.read(self._config).record.dismissed)
+            self._fence(config, self._inputs.load().role.dismissed)
 
     def _write_notices(
         self, remote: Remote, config: keeper_files.Config, record: RoleRecord
@@ -115,7 +113,12 @@ def write_fence(root: DataRoot, order: str, generation: int) -> None:
         root.fence(stamp.token, FenceRecord(max(stamp.generation, generation), where, at))
 
 
-if __name__ == "__main__" and not systemd.service_active(service.UNIT):
+def _check_at_boot() -> None:
+    inputs = keeper_files.INPUTS.read()
     links = [PrimaryLink(lambda: None, stop_etcd=lambda: None, copy=c) for c in (False, True)]
     with concurrent.futures.ThreadPoolExecutor() as pool:
-        list(pool.map(PrimaryLink.check, links))
+        list(pool.map(PrimaryLink.check, links, itertools.repeat(inputs)))
+
+
+if __name__ == "__main__" and not systemd.service_active(service.UNIT):
+    _check_at_boot()

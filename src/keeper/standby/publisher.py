@@ -14,13 +14,10 @@ from typing import TYPE_CHECKING
 from backup import keeper_files, keeper_status
 from backup.remote.error_map import RemoteError
 from backup.standby import documents, updates
-from keeper import mode_file
 from machine import state_file
 from machine.state_file import StateFile
 
 if TYPE_CHECKING:
-    import pathlib
-
     from backup.remote.rclone import Remote
     from cluster.model.role_record import Order
 
@@ -38,29 +35,27 @@ SAVED_ORDER = StateFile(
 
 
 class UpdatePublisher:
-    """Copies the file that the charm has written to both remotes."""
+    """Copies the update that the charm has written to both remotes."""
 
-    def __init__(self, config: pathlib.Path = keeper_files.CONFIG.path) -> None:
-        self._config = config
-        self._order = OrderRenewer(config)
+    def __init__(self) -> None:
+        self._order_checked_at = -math.inf
         self._sent: dict[str, tuple[bytes, float]] = {}  # by location: content, and the next check
 
-    def publish(self) -> None:
+    def publish(self, inputs: keeper_files.Inputs) -> None:
         """Upload the update if it has changed, or a check is due.
 
         Raises:
             RemoteError: a remote forbids the upload, so that the unit reports a failing task. The
                 scheduler reports a remote that fails for other reasons.
         """
-        self._order.check()
-        config = keeper_files.CONFIG.at(self._config).read()
-        if config is None:
-            return
+        self._check_order(inputs)
+        config = inputs.config
         try:
-            data = keeper_files.STANDBY_UPDATE.beside(self._config).load()
+            if not (data := config.read_secrets().standby_update):
+                return
             remotes = (config.root(), config.copy_root())
             keys = config.signing_keys()
-        except (FileNotFoundError, ValueError, RemoteError):
+        except RemoteError:
             return
         forbidden = None
         for folder in (remote.child(config.folder) for remote in remotes if remote):
@@ -68,7 +63,7 @@ class UpdatePublisher:
             if sent == data and time.monotonic() < due:
                 continue
             if (update := updates.parse(data, keys)) is None:
-                return  # The next hook writes the file again.
+                return  # The next hook writes the update again.
             try:
                 updates.upload(folder, update)
                 self._sent[folder.location] = data, time.monotonic() + _RECHECK
@@ -81,34 +76,26 @@ class UpdatePublisher:
         if forbidden:
             raise forbidden
 
-
-class OrderRenewer:
-    """Renews only this application's own order, and only where this unit has seen it.
-
-    The application no longer has the primary's signing key. So each unit saves a copy of the
-    signed file, and puts that back if the store expires a file that it does not allow to be
-    overwritten.
-    """
-
-    def __init__(self, config: pathlib.Path) -> None:
-        self._config = config
-        self._checked_at = -math.inf
-
-    def check(self) -> None:
-        """Renew the order if that is due."""
-        record = mode_file.read(self._config).record
-        if not record.promotion or time.monotonic() - self._checked_at < _ORDER_INTERVAL:
+    def _check_order(self, inputs: keeper_files.Inputs) -> None:
+        """Renew this application's order if that is due."""
+        record = inputs.role
+        if not record.promotion or time.monotonic() - self._order_checked_at < _ORDER_INTERVAL:
             return
-        self._checked_at = time.monotonic()
+        self._order_checked_at = time.monotonic()
         try:
-            config = keeper_files.CONFIG.at(self._config).load()
-            if config.remote:
-                _renew(config.root(), record.primary, record.promotion.order)
+            if inputs.config.remote:
+                _renew(inputs.config.root(), record.primary, record.promotion.order)
         except (RemoteError, OSError, ValueError) as error:
             log.warning("Cannot renew the order that stops the former primary: %s", error)
 
 
 def _renew(remote: Remote, primary: str, own: Order) -> None:
+    """Renew only this application's own order, and only where this unit has seen it.
+
+    The application no longer has the primary's signing key. So each unit saves a copy of the
+    signed file, and puts that back if the store expires a file that it does not allow to be
+    overwritten.
+    """
     folder = remote.child(primary).child(documents.FOLDER)
     place = hashlib.sha256(folder.location.encode()).hexdigest()[:16]
     saved = SAVED_ORDER.inside(keeper_status.FILE.path.parent, place=place)

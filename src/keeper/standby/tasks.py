@@ -22,7 +22,6 @@ from backup.standby import status as standby_status
 from backup.standby import status as statuses
 from backup.standby.follower import Follower
 from backup.standby.tracker import SegmentTracker
-from keeper import mode_file
 from machine.waiting import Backoff
 
 if TYPE_CHECKING:
@@ -36,17 +35,21 @@ _RETRY = (30.0, 3600.0)  # seconds before a failed download or proof is repeated
 _ERRORS = (RemoteError, errors.EtcdError, OSError)
 
 
+def _build_follower(config: keeper_files.Config) -> Follower | None:
+    """Return a follower for the current configuration, or None if this is no standby."""
+    with contextlib.suppress(RemoteError):
+        if primary := credentials.parse(config.read_secrets().primary):
+            return Follower(config.root(), primary, pathlib.Path(config.workdir))
+    return None
+
+
 class StandbyTasks:
-    """Follows the primary that `credentials.FILE` names, and writes the standby's status."""
+    """Follows the primary in the keeper's secrets, and writes the standby's status."""
 
     def __init__(
-        self,
-        trigger_hook: Callable[[], object],
-        config: pathlib.Path = keeper_files.CONFIG.path,
-        status: pathlib.Path = standby_status.FILE.path,
+        self, trigger_hook: Callable[[], object], status: pathlib.Path = standby_status.FILE.path
     ) -> None:
         self._trigger_hook = trigger_hook
-        self._config = config
         self._status_file = standby_status.FILE.at(status)
         self._lock = threading.Lock()
         self._survey: PrimarySurvey | None = None
@@ -58,17 +61,9 @@ class StandbyTasks:
         self._reported: object = None
         self.status = self._status_file.read()
 
-    def _follower(self) -> Follower | None:
-        """Return a follower for the current configuration, or None if this is no standby."""
-        with contextlib.suppress(ValueError, FileNotFoundError, RemoteError):
-            primary = credentials.FILE.beside(self._config).load()
-            if config := keeper_files.CONFIG.at(self._config).read():
-                return Follower(config.root(), primary, pathlib.Path(config.workdir))
-        return None
-
-    def follow_archive(self) -> float:
+    def follow_archive(self, inputs: keeper_files.Inputs) -> float:
         """Download the newest changes, and return the seconds until the next call."""
-        if (follower := self._follower()) is None:
+        if (follower := _build_follower(inputs.config)) is None:
             return _IDLE
         began = time.monotonic()
         earlier = self._survey
@@ -88,7 +83,7 @@ class StandbyTasks:
             self._update(remote_error=str(error))
         else:
             self._listed_at = began if in_full else self._listed_at
-            self._report(follower, survey, earlier)
+            self._report(inputs, follower, survey, earlier)
         # A long archive takes long to list. Spend at most half of the time on that, but do not
         # add to the lag after the one slower poll of each minute.
         taken = time.monotonic() - began
@@ -96,7 +91,11 @@ class StandbyTasks:
         return max(min(follower.primary.interval / 2, _LIST_INTERVAL) - taken, rest)
 
     def _report(
-        self, follower: Follower, survey: PrimarySurvey, earlier: PrimarySurvey | None
+        self,
+        inputs: keeper_files.Inputs,
+        follower: Follower,
+        survey: PrimarySurvey,
+        earlier: PrimarySurvey | None,
     ) -> None:
         point = follower.mirror.point()
         notice = survey.notice
@@ -106,9 +105,8 @@ class StandbyTasks:
             shortfall = f"the folder {primary.folder} has no backup signed by the primary"
         if primary.lacks_update(notice):
             shortfall = shortfall or credentials.MISSING_UPDATE
-        config = keeper_files.CONFIG.at(self._config).load()
-        record = mode_file.read(self._config).record
-        rival = survey.describe_rival(record.promotion, config.application, config.model)
+        config = inputs.config
+        rival = survey.describe_rival(inputs.role.promotion, config.application, config.model)
         # Segments can arrive out of order, so one poll is not enough to report a gap.
         before = self._shortfall
         self._shortfall = shortfall
@@ -125,9 +123,9 @@ class StandbyTasks:
             key_warning=primary.key_warning(time.time()),
         )
 
-    def follow_backups(self) -> float:
+    def follow_backups(self, inputs: keeper_files.Inputs) -> float:
         """Fetch a newer backup and prove the newest state, if either is due."""
-        follower = self._follower()
+        follower = _build_follower(inputs.config)
         survey = self._survey
         if follower is None or survey is None or time.monotonic() < self._retry_at:
             return _IDLE

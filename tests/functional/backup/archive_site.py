@@ -57,8 +57,7 @@ class Site:
         self.online = self.member.client(timeout=30.0)
         self.folder, self.remote = folder, remote
         self.keys = Keys().rotated(time.time())
-        (folder / "remote.json").write_text(remote.settings.to_json())
-        (folder / "keys.json").write_text(self.keys.to_json())
+        keeper_config.write_secrets(folder, remote=remote.settings, keys=self.keys)
         self.config = keeper_config.build(
             local=self.member.endpoint,
             tls=self.member.config.server_tls,
@@ -66,7 +65,7 @@ class Site:
             token=TOKEN,
             interval=60.0,
             archive_interval=1.0,
-            keys=str(folder / "keys.json"),
+            keys=self.keys.fingerprint,
         )
         self.status_file = folder / "archive.json"
         self.archiving = ArchiverSupervisor(self.status_file)

@@ -47,15 +47,15 @@ class Unit:
         self.triggered += 1
 
     def write(self, config: keeper_files.Config) -> None:
-        (self.folder / "keeper.json").write_text(config.to_json())
+        keeper_config.write(self.folder / "keeper.json", config)
 
     def change(self, **changes) -> None:
         """Change some fields of the configuration that was written last."""
-        self.write(replace(keeper_files.CONFIG.at(self.folder / "keeper.json").load(), **changes))
+        self.write(replace(keeper_config.read(self.folder / "keeper.json").config, **changes))
 
     def list_again(self) -> None:
         """Have the next step list the remote, as a change of the configuration does."""
-        config = keeper_files.CONFIG.at(self.folder / "keeper.json").load()
+        config = keeper_config.read(self.folder / "keeper.json").config
         self.write(replace(config, is_leader=not config.is_leader))
 
     def step(self) -> keeper_files.Status:

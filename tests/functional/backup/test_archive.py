@@ -118,7 +118,7 @@ class Scene:
     def __init__(
         self, members: list[TemporaryMember], remote: Remote, folder: pathlib.Path
     ) -> None:
-        (folder / "remote.json").write_text(remote.settings.to_json())
+        keeper_config.write_secrets(folder, remote=remote.settings)
         self.units = [Unit(members, folder, number) for number in range(2)]
         self._remote = remote
         self._folder = folder

@@ -12,6 +12,7 @@ from keeper_unit import Unit, write
 from backup.pitr.archive import Archive
 from cluster.model.view import Alarm
 from keeper.backups import election
+from support import keeper_config
 from support.any_record import replace
 
 pytestmark = pytest.mark.slow
@@ -21,7 +22,7 @@ class Pair:
     """The keepers of a cluster's two followers. The first is elected."""
 
     def __init__(self, members, remote, folder) -> None:
-        (folder / "remote.json").write_text(remote.settings.to_json())
+        keeper_config.write_secrets(folder, remote=remote.settings)
         with members[0].client() as client:
             statuses = [client.status(each.endpoint) for each in members]
         first, second, leader = sorted(
@@ -88,7 +89,7 @@ def test_archiver_gives_way_to_its_successor_without_a_gap(pair, cause):
 
 
 def test_unit_that_cannot_reach_the_remote_displaces_no_archiver(pair):
-    pair.second.write(replace(pair.second.config, remote=str(pair.second.folder / "absent")))
+    pair.second.write(replace(pair.second.config, secrets=str(pair.second.folder / "absent")))
     pair.expire_lease()
     assert pair.second.step().error and not pair.second.keeper._election.elected_member()
     pair.write_and_await_archive()

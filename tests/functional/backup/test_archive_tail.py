@@ -19,6 +19,7 @@ from functional import minors
 from hook.backups import last_writes
 from hook.backups.sources import RestoreSources
 from keeper.archiver.start import Base
+from support import keeper_config
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -49,7 +50,7 @@ def retire(site: archive_site.Site) -> RetainedData:
     site.member.stop()
     (kept := site.folder / "kept").mkdir()
     site.member.config.data_dir.rename(kept / "etcd")
-    (site.folder / "keeper.json").write_text(site.config.to_json())
+    keeper_config.write(keeper_files.INPUTS.path, site.config)
     return RetainedData(kept, Stamp(archive_site.TOKEN, 1, None, "etcd-0"), "", "")
 
 
@@ -80,13 +81,13 @@ def test_last_writes_of_replaced_cluster_can_be_restored(site):
     kept = retire(site)
     assert last_restorable(site) < last
 
-    last_writes.archive_replaced(kept, site.folder / "keeper.json")
+    last_writes.archive_replaced(kept)
 
     restored = site.snapshot_of(RestoreSources(site.backups).select(revision=last).detail)
     for name in (b"key", b"lease"):
         assert bucket(restored, name) == bucket(kept.path / "etcd/member/snap/db", name)
     segments = site.operations.recovery_points().segments
-    last_writes.archive_replaced(kept, site.folder / "keeper.json")
+    last_writes.archive_replaced(kept)
     assert site.operations.recovery_points().segments == segments, (
         "a second unit must find nothing left to archive"
     )
@@ -100,7 +101,7 @@ def test_last_writes_wait_in_outbox_while_remote_is_down(site, tmp_path):
     (tmp_path / "disk").rename(tmp_path / "away")
     (tmp_path / "disk").write_text("a file in place of the remote's folder")
 
-    last_writes.archive_replaced(kept, site.folder / "keeper.json")
+    last_writes.archive_replaced(kept)
 
     assert list(keeper_files.OUTBOX.glob("*/*.seg"))
     (tmp_path / "disk").unlink()
@@ -118,7 +119,7 @@ def test_writes_that_are_only_in_the_wal_cause_a_warning(site, caplog):
     kept = retire(site)
     (kept.path / "etcd/member/snap/db").write_bytes(old)
 
-    last_writes.archive_replaced(kept, site.folder / "keeper.json")
+    last_writes.archive_replaced(kept)
 
     assert "Up to 1 writes" in caplog.text and str(kept.path) in caplog.text
 
@@ -134,7 +135,7 @@ def test_last_writes_of_diverged_member_are_not_archived(site):
     database = kept.path / "etcd/member/snap/db"
     database.write_bytes(database.read_bytes().replace(b"the agreed value", b"a diverged value"))
 
-    last_writes.archive_replaced(kept, site.folder / "keeper.json")
+    last_writes.archive_replaced(kept)
 
     assert last_restorable(site) == archived
 

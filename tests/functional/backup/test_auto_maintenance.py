@@ -12,7 +12,7 @@ import backup_parts as parts
 import pytest
 
 import errors
-from backup import create
+from backup import create, keeper_files
 from cluster.maintenance import blocking, policy
 from cluster.maintenance.model import Hold, MaintenanceState, Options
 from cluster.model.view import Alarm
@@ -44,15 +44,18 @@ class Keeper:
 
     def __init__(self, config: keeper_files.Config, folder: pathlib.Path, events: list[str]):
         folder.mkdir(exist_ok=True)
-        names = ("keeper.json", "status.json", "instructions", "report", "timeline", "lock")
+        names = ("keeper.json", "status.json", "report", "timeline", "lock")
         self.paths = MaintenancePaths(*(folder / name for name in names))
-        self.paths.config.write_text(config.to_json())
+        keeper_config.write(self.paths.config, config, maintenance=Options())
         self.events = events
         self.hooks: list[MaintenanceState] = []
         self.restart()
 
     def restart(self) -> None:
         self.maintainer = Maintainer(self._wake, self._drained, self.paths)
+
+    def poll(self) -> None:
+        self.maintainer.poll(keeper_config.read(self.paths.config))
 
     def _wake(self) -> None:
         self.hooks.append(store.REPORT.at(self.paths.report).read().state)
@@ -93,8 +96,8 @@ class Site:
 
     def instruct(self, options: Options, hold: Hold = Hold.NONE) -> None:
         for keeper in self.keepers:
-            store.INSTRUCTIONS.at(keeper.paths.instructions).write(
-                store.Instructions(options, hold)
+            keeper_files.update(
+                keeper_files.INPUTS.at(keeper.paths.config), maintenance=options, hold=hold
             )
 
     def until(self, check: Callable[[], object]) -> None:
@@ -143,7 +146,7 @@ def poll_until(keepers: list[Keeper], check: Callable[[], object]) -> None:
     while not check():
         assert time.monotonic() < deadline, [each.maintainer.report for each in keepers]
         for keeper in keepers:
-            keeper.maintainer.poll()
+            keeper.poll()
         time.sleep(0.05)
 
 
@@ -276,7 +279,7 @@ def test_database_full_of_live_keys_recovers_after_keys_are_deleted(start, monke
     key_count = last - 1  # An empty database is at revision 1.
     site.until_state(MaintenanceState.FULL)
     for _ in range(3):
-        keeper.maintainer.poll()
+        keeper.poll()
     assert keeper.hooks == [MaintenanceState.FULL]
     assert [each.name for each in keeper.maintainer.report.contents.prefixes] == ["/app/sessions/"]
     assert not keeper.maintainer.report.started_at, (
@@ -341,13 +344,12 @@ def test_compaction_waits_for_the_archive(tmp_path, authority, local, monkeypatc
     monkeypatch.setattr(parts, "cluster", lambda *a, **k: cluster(*a, quota_bytes=QUOTA, **k))
     with contextlib.closing(archive_site.Site(tmp_path, authority, local)) as site:
         keeper = Keeper(site.config, tmp_path, [])
-        store.INSTRUCTIONS.at(keeper.paths.instructions).write(store.Instructions(Options()))
         site.online.put("first", "1")
         base = site.back_up()
         last = fill(site.online)
         poll_until([keeper], lambda: keeper.maintainer.report.state is MaintenanceState.COMPACTING)
         for _ in range(3):
-            keeper.maintainer.poll()
+            keeper.poll()
         assert site.online.has_revision(base.revision)
         site.start_archiver(base)
         poll_until([keeper], lambda: not site.online.alarms())

@@ -21,6 +21,7 @@ from backup.restore import fetch
 from hook.backups.manager import Backups
 from keeper import host
 from keeper.backups import copy_policy, policy
+from support import keeper_config
 from support.any_record import replace
 from support.ports import closed_port
 
@@ -38,9 +39,8 @@ def unit(etcd, s3, copy, tmp_path, monkeypatch):
     monkeypatch.setattr(policy, "_MAX_LISTING_INTERVAL", 1.0)
     monkeypatch.setattr(schedule, "_RETRY", (0.1, 0.1))
     monkeypatch.setattr(copy_policy, "LIST_INTERVAL", 0.5)
-    (tmp_path / "remote.json").write_text(s3.settings.to_json())
-    (tmp_path / "copy.json").write_text(copy.settings.to_json())
-    made = Unit(etcd, tmp_path, interval=3600.0, copy=str(tmp_path / "copy.json"))
+    keeper_config.write_secrets(tmp_path, remote=s3.settings, copy=copy.settings)
+    made = Unit(etcd, tmp_path, interval=3600.0, copy="copy")
     yield made
     made.keeper.close()
 

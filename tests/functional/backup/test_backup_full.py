@@ -12,7 +12,7 @@ import pytest
 
 import errors
 from keeper.backups import policy
-from support import waiting
+from support import keeper_config, waiting
 from support.any_record import replace
 
 pytestmark = pytest.mark.slow
@@ -51,7 +51,7 @@ def full(
 
 
 def test_one_keeper_takes_backups_under_nospace(full, local, tmp_path):
-    (tmp_path / "remote.json").write_text(local.settings.to_json())
+    keeper_config.write_secrets(tmp_path, remote=local.settings)
     units = [
         keeper_unit.Unit(each, tmp_path, number, verify_every=0)
         for number, each in enumerate(full)

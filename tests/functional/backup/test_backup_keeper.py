@@ -20,7 +20,7 @@ from backup.remote.error_map import RemoteError
 from backup.verify import InconclusiveError, VerificationError
 from keeper.backups import election, policy
 from keeper.backups.verifier import Verifier
-from support import waiting
+from support import keeper_config, waiting
 from support.any_record import replace
 from support.ports import closed_port
 
@@ -29,7 +29,7 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture
 def remote(local, tmp_path):
-    (tmp_path / "remote.json").write_text(local.settings.to_json())
+    keeper_config.write_secrets(tmp_path, remote=local.settings)
     return local
 
 
@@ -252,8 +252,8 @@ def test_keeper_does_not_write_to_folder_of_another_cluster(unit, etcd, remote):
 def test_verification_keeps_signatures_and_signs_no_unsigned_manifest(unit, remote, monkeypatch):
     monkeypatch.setattr(schedule, "_RETRY", (0.1, 0.1))
     keys = Keys().rotated(time.time())
-    (unit.folder / "keys.json").write_text(keys.to_json())
-    unit.write(replace(unit.config, keys=str(unit.folder / "keys.json"), interval=3600.0))
+    keeper_config.write_secrets(unit.folder.parent, keys=keys)
+    unit.write(replace(unit.config, keys=keys.fingerprint, interval=3600.0))
     status = unit.until(lambda s: s.verified_id)
     assert status.unsigned == 0
     before = Catalog(remote, "here").read().manifests[0]
@@ -301,7 +301,7 @@ def test_refused_deletes_are_reported(unit, etcd, monkeypatch, kind, message):
 @pytest.mark.parametrize(("store", "expired"), [("s3", 1), ("s3", 2), ("local", 1)])
 def test_backups_continue_after_old_objects_expire(unit, etcd, tmp_path, request, store, expired):
     remote = request.getfixturevalue(store)
-    (tmp_path / "remote.json").write_text(remote.settings.to_json())
+    keeper_config.write_secrets(tmp_path, remote=remote.settings)
     unit.write(replace(unit.config, application="etcd", verify_every=0))
     unit.until(lambda s: s.newest)
     write(etcd)

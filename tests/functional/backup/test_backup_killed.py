@@ -108,9 +108,9 @@ def send(what: signal.Signals, pids: Iterable[int]) -> None:
 def test_killed_keeper_leaves_nothing_behind(request, etcd, tmp_path, monkeypatch, kind, moment):
     store: rclone.Remote = request.getfixturevalue(kind)
     slow = replace(store.settings, bandwidth="2M" if moment == "copyto" else "")
-    (tmp_path / "remote.json").write_text(slow.to_json())
+    keeper_config.write_secrets(tmp_path, remote=slow)
     settings = config(etcd, tmp_path, retention="last=1")
-    (tmp_path / "keeper.json").write_text(settings.to_json())
+    keeper_config.write(tmp_path / "keeper.json", settings)
     with etcd.client() as client:
         for number in range(8):
             client.put(f"/large/{number}", os.urandom(1 << 20))
@@ -125,7 +125,7 @@ def test_killed_keeper_leaves_nothing_behind(request, etcd, tmp_path, monkeypatc
             )
             client.put("/more", "x")
             settings = replace(settings, interval=1.0)
-            (tmp_path / "keeper.json").write_text(settings.to_json())
+            keeper_config.write(tmp_path / "keeper.json", settings)
     process = subprocess.Popen(
         [sys.executable, "-c", _LOOP, str(tmp_path)],
         env={**os.environ, "PYTHONPATH": os.pathsep.join(filter(None, sys.path))},
@@ -137,9 +137,9 @@ def test_killed_keeper_leaves_nothing_behind(request, etcd, tmp_path, monkeypatc
         process.kill()
         process.wait()
 
-    (tmp_path / "remote.json").write_text(store.settings.to_json())
-    settings = replace(settings, interval=2.0, remote_fingerprint="new")
-    (tmp_path / "keeper.json").write_text(settings.to_json())
+    keeper_config.write_secrets(tmp_path, remote=store.settings)
+    settings = replace(settings, interval=2.0, remote="new")
+    keeper_config.write(tmp_path / "keeper.json", settings)
     monkeypatch.setattr(backup_listing, "LEFTOVER_AGE", -5.0)
     monkeypatch.setattr(policy, "_PRUNING_INTERVAL", 0.0)
     monkeypatch.setattr(policy, "_MIN_LISTING_INTERVAL", 0.0)
@@ -162,7 +162,7 @@ def test_killed_keeper_leaves_nothing_behind(request, etcd, tmp_path, monkeypatc
         until(lambda s: s.newest and s.newest not in before)
         # On a busy machine, a backup that is due at every poll would never be verified.
         rare = replace(settings, interval=3600.0)
-        (tmp_path / "keeper.json").write_text(rare.to_json())
+        keeper_config.write(tmp_path / "keeper.json", rare)
         until(lambda s: s.verified_id and not s.problems)
     finally:
         keeper.close()

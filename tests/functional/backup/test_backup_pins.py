@@ -11,6 +11,7 @@ from backup.admin import operations
 from backup.catalog.repository import Catalog
 from backup.remote.error_map import RemoteError
 from keeper.backups import policy
+from support import keeper_config
 
 pytestmark = pytest.mark.slow
 
@@ -19,7 +20,7 @@ pytestmark = pytest.mark.slow
 def unit(etcd, s3, tmp_path, monkeypatch):
     monkeypatch.setattr(policy, "_MIN_LISTING_INTERVAL", 0.0)
     monkeypatch.setattr(policy, "_MAX_LISTING_INTERVAL", 1.0)
-    (tmp_path / "remote.json").write_text(s3.settings.to_json())
+    keeper_config.write_secrets(tmp_path, remote=s3.settings)
     made = Unit(etcd, tmp_path, retention="last=1", interval=0.2, verify_every=0)
     yield made
     made.keeper.close()

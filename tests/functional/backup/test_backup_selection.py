@@ -18,8 +18,7 @@ from hook.backups import related_remote
 from hook.backups.manager import BackupProblem, Backups
 from hook.context.settings import Settings
 from keeper import systemd_unit
-from keeper.fencing import KNOWN_PEERS_FILE
-from support import fake_unit, state_files
+from support import fake_unit
 from support.any_record import replace
 
 
@@ -47,9 +46,9 @@ class FakeUnit:
     ) -> bool:
         self.config, self.remote, self.chosen, self.copy = config, remote, chosen, copy
         if remote:
-            keeper_files.REMOTE.write(remote)
+            keeper_files.update(keeper_files.SECRETS, remote=remote)
         else:
-            keeper_files.REMOTE.remove()
+            keeper_files.SECRETS.remove()
         return True
 
     def configure(self, chosen: Choice) -> BackupProblem | None:
@@ -59,11 +58,9 @@ class FakeUnit:
 @pytest.fixture
 def unit(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> FakeUnit:
     made = FakeUnit(tmp_path)
-    monkeypatch.setattr(KNOWN_PEERS_FILE, "path", tmp_path / "fence.json")
     monkeypatch.setattr(backup_manager.CHECKED, "path", tmp_path / "checked")
     monkeypatch.setattr(related_remote.FILE, "path", tmp_path / "related")
     monkeypatch.setattr(systemd_unit, "ensure", made.ensure)
-    state_files.redirect(monkeypatch, tmp_path, keeper_files.REMOTE)
     monkeypatch.setattr(keeper_status.FILE, "path", tmp_path / "status.json")
     return made
 
@@ -115,7 +112,7 @@ def test_failing_first_remote_is_not_used(unit, fails):
 
 
 def test_current_remote_is_kept_after_a_failed_check(unit, fails):
-    keeper_files.REMOTE.write(fails.settings)
+    keeper_files.update(keeper_files.SECRETS, remote=fails.settings)
     problem = unit.configure(fails)
     assert problem is not None and problem.message.startswith("Backups are not running: ")
     assert unit.remote == fails.settings

@@ -13,7 +13,7 @@ from cluster.maintenance.model import Hold, Options
 from etcd.datadir import inspection
 from etcd.server import config as etcd_config
 from etcd.server import temporary
-from keeper.maintenance import store, survey
+from keeper.maintenance import survey
 from keeper.maintenance.disk_space import DiskSpace
 from keeper.maintenance.maintainer import Maintainer, MaintenancePaths
 from machine import files
@@ -39,15 +39,19 @@ class Unit:
         config = keeper_config.build(
             local=self.member.endpoint, tls=self.member.config.server_tls, folder=folder
         )
-        self.paths.config.write_text(config.to_json())
+        keeper_config.write(self.paths.config, config)
         self.instruct(Options())
 
     def instruct(self, options: Options, hold: Hold = Hold.NONE) -> None:
-        store.INSTRUCTIONS.at(self.paths.instructions).write(store.Instructions(options, hold))
+        keeper_config.write(self.paths.config, self.inputs.config, maintenance=options, hold=hold)
+
+    @property
+    def inputs(self):
+        return keeper_config.read(self.paths.config)
 
     def start_keeper(self) -> Maintainer:
         keeper = Maintainer(lambda: None, pytest.fail, self.paths)
-        keeper.poll()
+        keeper.poll(self.inputs)
         return keeper
 
     def write(self, key=lambda _: "hot") -> None:
@@ -74,13 +78,13 @@ def test_history_is_compacted_as_far_as_the_options_allow(unit):
     unit.write()
     for options, hold in ((Options(recover_nospace=False), Hold.NONE), (Options(), Hold.RESTORE)):
         unit.instruct(options, hold)
-        first.poll()
+        first.poll(unit.inputs)
         assert unit.oldest_revision() == 1
     unit.instruct(Options(keep_revisions=WRITES - 9))
-    first.poll()
+    first.poll(unit.inputs)
     assert unit.oldest_revision() == 10
     unit.instruct(Options())
-    second.poll()
+    second.poll(unit.inputs)
     assert 25 < WRITES - unit.oldest_revision() < 40
     assert second.report.compacted_at and not unit.online.alarms()
 
@@ -89,18 +93,18 @@ def test_archiving_unit_compacts_for_the_unit_with_the_small_disk(unit, monkeypa
     small, archiving = unit.start_keeper(), unit.start_keeper()
     unit.write()
     monkeypatch.setattr(survey, "archived_revision", lambda *_: 0)
-    small.poll()
+    small.poll(unit.inputs)
     assert unit.oldest_revision() == 1
     monkeypatch.setattr(files, "free_bytes", lambda _: 1 << 40)
     monkeypatch.setattr(survey, "archived_revision", lambda *_: 50)
-    archiving.poll()
+    archiving.poll(unit.inputs)
     assert unit.oldest_revision() == 50
 
 
 def test_history_stays_if_live_keys_fill_the_disk(unit):
     keeper = unit.start_keeper()
     unit.write(lambda number: str(max(number, 10)))
-    keeper.poll()
+    keeper.poll(unit.inputs)
     assert unit.oldest_revision() == 1
 
 
@@ -109,7 +113,7 @@ def test_history_stays_if_other_files_fill_the_disk(unit, monkeypatch):
     unit.write()
     for free in (1 << 40, MIB, MIB):
         monkeypatch.setattr(files, "free_bytes", lambda _, free=free: free)
-        keeper.poll()
+        keeper.poll(unit.inputs)
     assert unit.oldest_revision() == 1
 
 
@@ -117,26 +121,26 @@ def test_history_outlives_a_short_lack_of_disk_space(unit, monkeypatch):
     monkeypatch.setattr(files, "free_bytes", lambda _: 1 << 40)
     keeper = unit.start_keeper()
     unit.write()
-    keeper.poll()
+    keeper.poll(unit.inputs)
     for written in range(21):
         monkeypatch.setattr(files, "free_bytes", lambda _, used=written: (250 - used) * MIB)
         unit.online.put(f"new-{written}", bytes(MIB))
         time.sleep(0.15)
-        keeper.poll()
+        keeper.poll(unit.inputs)
     assert unit.oldest_revision() == 1
 
 
 def test_large_wal_brings_the_raft_snapshot_forward(unit):
     hooks, data_dir = [], unit.member.config.data_dir
-    task = DiskSpace(lambda: hooks.append(1), unit.paths)
+    task = DiskSpace(lambda: hooks.append(1))
     unit.write()
     unit.instruct(Options(recover_nospace=False))
-    task.poll()
+    task.poll(unit.inputs)
     assert not inspection.raft_snapshot_index(data_dir)
     unit.instruct(Options())
-    task.poll()
+    task.poll(unit.inputs)
     index = unit.online.status().raft_index
-    task.poll()
+    task.poll(unit.inputs)
     assert unit.online.status().raft_index == index >= inspection.raft_snapshot_index(data_dir) > 0
     assert len(hooks) == 1
     unit.member.stop(signal.SIGKILL)

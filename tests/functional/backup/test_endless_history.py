@@ -19,9 +19,9 @@ from commands.members import compact
 from etcd.admin.membership import OperatorError
 from etcd.server import config as etcd_config
 from etcd.server import host
-from keeper.maintenance import excess_history, store
+from keeper.maintenance import excess_history
 from keeper.maintenance.maintainer import Maintainer, MaintenancePaths
-from support import fake_host, state_files
+from support import fake_host, keeper_config
 from support.any_record import replace
 
 pytestmark = pytest.mark.slow
@@ -41,20 +41,22 @@ class Unit(archive_site.Site):
         (self.folder / "current" / "etcd").symlink_to(self.member.config.data_dir)
         names = MaintenancePaths.__struct_fields__
         self.paths = MaintenancePaths(*(self.folder / f"keeper-{name}" for name in names))
-        self.paths.config.write_text(self.config.to_json())
-        store.INSTRUCTIONS.at(self.paths.instructions).write(store.Instructions(Options()))
+        keeper_config.write(self.paths.config, self.config, maintenance=Options())
         self.hooks = []
         self.keeper = Maintainer(lambda: self.hooks.append(1), pytest.fail, self.paths)
 
+    def poll(self) -> float:
+        return self.keeper.poll(keeper_config.read(self.paths.config))
+
     def turn_archive_off(self) -> None:
-        self.paths.config.write_text(replace(self.config, archive_interval=0.0).to_json())
+        keeper_config.write(self.paths.config, replace(self.config, archive_interval=0.0))
 
     def write(self, total: float, until=lambda: False) -> None:
         """Overwrite a few keys with `total` bytes while the keeper runs. Any error is raised."""
         done = threading.Event()
 
         def maintain() -> None:
-            while not done.wait(self.keeper.poll() / SPEED_UP):
+            while not done.wait(self.poll() / SPEED_UP):
                 pass
 
         thread = threading.Thread(target=maintain)
@@ -123,7 +125,7 @@ def test_kubernetes_is_left_alone_while_it_compacts(unit, monkeypatch):
     unit.turn_archive_off()
     first = unit.online.put("compact_rev_key", "1")
     unit.write(QUOTA, until=lambda: unit.online.status().db_in_use > 0.82 * QUOTA)
-    unit.keeper.poll()
+    unit.poll()
     assert unit.online.has_revision(first)
     monkeypatch.setattr(excess_history, "_KUBERNETES_TIMEOUT", 0.0)
     unit.write(QUOTA / 2)
@@ -131,7 +133,7 @@ def test_kubernetes_is_left_alone_while_it_compacts(unit, monkeypatch):
 
 
 def test_compact_action_keeps_unarchived_history(unit, monkeypatch):
-    state_files.store(monkeypatch, unit.folder, keeper_files.CONFIG, unit.config)
+    keeper_files.update(keeper_files.INPUTS, optional_config=unit.config)
     caller = fake_host.create(unit.online)
     base = unit.back_up()
     first = unit.online.put("key", "1")

@@ -15,6 +15,7 @@ from backup.catalog.repository import Catalog
 from backup.pitr.archive import Archive
 from backup.pitr.recovery_points import RecoveryPoints
 from cluster.maintenance import blocking
+from support import keeper_config
 
 pytestmark = pytest.mark.slow
 VALUE = bytes(200_000)
@@ -38,7 +39,7 @@ def start_cluster(tmp_path, authority):
 def test_writes_during_the_first_backup_are_archived(
     tmp_path, start_cluster, local, monkeypatch, replaces_a_cluster
 ):
-    (tmp_path / "remote.json").write_text(local.settings.to_json())
+    keeper_config.write_secrets(tmp_path, remote=local.settings)
     member = start_cluster("first")
     unit = keeper_unit.Unit(member, tmp_path, interval=3600.0, archive_interval=1.0)
     with contextlib.closing(unit.keeper):

@@ -8,7 +8,7 @@ import backup_parts as parts
 import pytest
 from keeper_unit import Unit, write
 
-from backup import create, worker
+from backup import create, keeper_files, worker
 from backup.admin.operations import Operations
 from backup.catalog.signing import Keys
 from backup.continuity import expiry
@@ -22,13 +22,13 @@ pytestmark = pytest.mark.slow
 @pytest.fixture
 def deploy(tmp_path, local):
     """Return a function that starts the keeper of an application named etcd."""
-    (tmp_path / "remote.json").write_text(local.settings.to_json())
     with contextlib.ExitStack() as stack:
 
         def start(member, number, keys, **options):
-            (tmp_path / f"keys-{number}").write_text(keys.to_json())
+            secrets = keeper_files.SECRETS.at(tmp_path / f"secrets-{number}")
+            secrets.write(keeper_files.Secrets(local.settings, keys=keys))
             names = {"application": "etcd", "model": "prod", "model_uuid": "01234567"}
-            own = {"keys": str(tmp_path / f"keys-{number}"), "token": f"token-{number}"}
+            own = {"secrets": str(secrets), "keys": keys.fingerprint, "token": f"token-{number}"}
             unit = Unit(
                 member, tmp_path, number, interval=0.2, verify_every=0, **names | own | options
             )

@@ -21,7 +21,7 @@ from etcd.server import service
 from etcd.storage import bbolt
 from hook.backups import last_writes, related_remote
 from hook.backups.sources import RestoreSources
-from support import state_files
+from support import keeper_config, state_files
 from support.any_record import replace
 
 pytestmark = pytest.mark.slow
@@ -52,11 +52,11 @@ class Unit:
 
     def remove(self, **changes) -> None:
         config = replace(self.site.config, application="etcd", **changes)
-        keeper_files.CONFIG.write(config)
+        keeper_files.update(keeper_files.INPUTS, optional_config=config)
         last_writes.save_before_removal(self.shown.append)
 
     def use(self, remote: rclone.Remote) -> None:
-        (self.site.folder / "remote.json").write_text(remote.settings.to_json())
+        keeper_config.write_secrets(self.site.folder, remote=remote.settings)
 
     def backups(self) -> list[int]:
         return [each.revision for each in self.site.catalog.read().manifests]
@@ -74,7 +74,7 @@ class Unit:
 
 @pytest.fixture
 def unit(tmp_path, authority, local, monkeypatch):
-    shared = keeper_files.CONFIG, last_writes.DEADLINE, related_remote.FILE, fault_reports.DATA
+    shared = last_writes.DEADLINE, related_remote.FILE, fault_reports.DATA
     state_files.redirect(monkeypatch, tmp_path, *shared)
     monkeypatch.setattr(keeper_files, "FOLDERS", tmp_path / "folders")
     site = archive_site.Site(tmp_path, authority, local)
@@ -171,14 +171,14 @@ def test_hook_after_a_killed_hook_continues(unit):
     last = unit.put()
     service.stop()
     last_writes.DEADLINE.write(time.monotonic() + 60)
-    keeper_files.CONFIG.write(unit.site.config)
+    keeper_files.update(keeper_files.INPUTS, optional_config=unit.site.config)
     last_writes.save_before_removal(print, only_if_running=True)
     assert unit.backups() == [last]
 
 
 def test_member_that_has_left_a_living_cluster_stores_nothing(unit):
     service.stop()
-    keeper_files.CONFIG.write(unit.site.config)
+    keeper_files.update(keeper_files.INPUTS, optional_config=unit.site.config)
     last_writes.save_before_removal(print, only_if_running=True)
     assert not unit.objects()
 

@@ -16,7 +16,7 @@ from backup.local import policy
 from backup.local.store import LocalSnapshot, LocalStore
 from backup.restore import snapshot_file
 from cluster.maintenance import room
-from cluster.maintenance.model import Hold, Options
+from cluster.maintenance.model import Hold
 from etcd.admin import lease_locks
 from etcd.client import metrics
 from etcd.client.api import Client
@@ -25,7 +25,6 @@ from etcd.datadir.stamp import Stamp
 from etcd.offline import snapshot
 from keeper import host, local_snapshots
 from keeper.local_snapshots import LocalSnapshots, SnapshotPaths
-from keeper.maintenance import store
 from machine import processes
 from support import keeper_config, local_store
 from support.any_record import replace
@@ -52,10 +51,10 @@ class Unit:
 
     def configure(self, **changes) -> None:
         self.config = replace(self.config, **changes)
-        self.paths.config.write_text(self.config.to_json())
+        keeper_config.write(self.paths.config, self.config)
 
     def hold(self, hold: Hold) -> None:
-        store.INSTRUCTIONS.at(self.paths.instructions).write(store.Instructions(Options(), hold))
+        keeper_config.write(self.paths.config, self.config, hold=hold)
 
     def fill(self, count: int, taken_at: float = LONG_AGO) -> list[LocalSnapshot]:
         return [local_store.add(self.folder, taken_at) for _ in range(count)][::-1]
@@ -68,7 +67,7 @@ class Unit:
         return self.room - sum(each.manifest.stored_size for each in self.store.read())
 
     def poll(self) -> list[LocalSnapshot]:
-        self.task.poll()
+        self.task.poll(keeper_config.read(self.paths.config))
         return self.store.read()
 
 
@@ -155,7 +154,7 @@ def test_restart_cancels_a_snapshot(unit, monkeypatch):
     assert not list((unit.folder / "work").iterdir())
 
 
-@pytest.mark.parametrize("change", [{"remote": "remote.json"}, {"local_snapshot_interval": 0.0}])
+@pytest.mark.parametrize("change", [{"remote": "remote"}, {"local_snapshot_interval": 0.0}])
 def test_remote_or_option_stops_snapshots(unit, change):
     unit.configure(**change)
     assert unit.fill(2) == unit.poll()
@@ -163,7 +162,7 @@ def test_remote_or_option_stops_snapshots(unit, change):
 
 @pytest.mark.slow
 def test_snapshots_resume_if_the_remote_has_lost_its_folder(unit):
-    unit.configure(remote="remote.json")
+    unit.configure(remote="remote")
     status = keeper_config.healthy_status(time.time(), mismatch="missing", write_denial="gone")
     unit.paths.status.write_text(status.to_json())
     assert len(unit.poll()) == 1
@@ -173,14 +172,14 @@ def test_no_snapshot_expires_while_an_option_is_refused(unit):
     old = unit.fill(COUNT)
     unit.configure(keeps_local_snapshots=True)
     assert unit.poll()[1:] == old
-    unit.configure(remote="remote.json")
+    unit.configure(remote="remote")
     unit.paths.status.write_text(keeper_config.healthy_status(time.time()).to_json())
     assert unit.poll()[1:] == old
 
 
 def test_old_snapshots_go_once_the_remote_is_verified(unit):
     unit.fill(2)
-    unit.configure(remote="remote.json")
+    unit.configure(remote="remote")
     unit.paths.status.write_text(keeper_config.healthy_status(time.time()).to_json())
     assert unit.fill(1, time.time()) == unit.poll()
 
@@ -228,7 +227,7 @@ def test_no_snapshot_is_deleted_during_a_restore(unit, monkeypatch, cause):
     old = unit.fill(COUNT)
     monkeypatch.setattr(policy, "_NEGLIGIBLE", 1)
     if cause == "age":
-        unit.configure(remote="remote.json")
+        unit.configure(remote="remote")
         unit.paths.status.write_text(keeper_config.healthy_status(time.time()).to_json())
     else:
         unit.room = room.WAL_KEPT

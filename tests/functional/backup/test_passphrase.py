@@ -30,7 +30,7 @@ from hook.context.settings import Settings
 from keeper import host, systemd_unit
 from keeper.backups import copy_policy, policy
 from machine import processes
-from support import fake_unit, state_files
+from support import fake_unit, keeper_config, state_files
 from support.any_record import replace
 
 OLD = "the first passphrase"
@@ -78,8 +78,8 @@ def test_archive_has_no_gap_across_two_changes(tmp_path, authority, s3, stored):
     try:
         base = site.back_up(verified=True)
         for remote in (s3, parts.with_passphrase(s3, OLD), parts.with_passphrase(s3, NEW, OLD)):
-            (tmp_path / "remote.json").write_text(remote.settings.to_json())
-            site.config = replace(site.config, remote_fingerprint=remote.settings.fingerprint)
+            keeper_config.write_secrets(tmp_path, remote=remote.settings)
+            site.config = replace(site.config, remote=remote.settings.fingerprint)
             site.start_archiver(base)
             for _ in range(2):  # The second segment goes through rclone's daemon.
                 site.wait_archived(revision := site.online.put("/key", "value"))
@@ -108,15 +108,14 @@ def test_keeper_encrypts_both_remotes_and_expires_clear_text(
     remotes = {"remote": s3.child("first"), "copy": s3.child("second")}
 
     def configure(remotes: dict[str, rclone.Remote]) -> None:
-        for name, remote in remotes.items():
-            (tmp_path / f"{name}.json").write_text(remote.settings.to_json())
+        keeper_config.write_secrets(tmp_path, **{k: v.settings for k, v in remotes.items()})
 
     configure(remotes)
-    unit = Unit(etcd, tmp_path, interval=3600.0, copy=str(tmp_path / "copy.json"), **OWNER)
+    unit = Unit(etcd, tmp_path, interval=3600.0, copy="copy", **OWNER)
     try:
         assert unit.until(lambda status: status.copies == 1).clear_text == 0
         configure(remotes := {k: parts.with_passphrase(v, NEW) for k, v in remotes.items()})
-        unit.change(remote_fingerprint="encrypted")
+        unit.change(remote="encrypted", copy="encrypted")
         unit.until(lambda status: status.clear_text == 1)
         write(etcd, "after the passphrase was set")
         with etcd.client() as client:
@@ -137,8 +136,7 @@ def test_keeper_encrypts_both_remotes_and_expires_clear_text(
 def test_running_cluster_keeps_the_passphrases_that_its_backups_need(
     etcd, s3, stored, tmp_path, monkeypatch
 ):
-    files = (manager.CHECKED, keeper_files.REMOTE, keeper_files.COPY)
-    state_files.redirect(monkeypatch, tmp_path, *files)
+    state_files.redirect(monkeypatch, tmp_path, manager.CHECKED)
     monkeypatch.setattr(manager.Backups, "_keeper_config", lambda _: None)
     given = []
     monkeypatch.setattr(systemd_unit, "ensure", lambda *arguments: given.append(arguments))
@@ -147,7 +145,7 @@ def test_running_cluster_keeps_the_passphrases_that_its_backups_need(
         """Return the status, and check that the copies use the keeper's passphrases."""
         choices = ready(remote), single_backup.FOLDER, ready(remote.child("copies"))
         problem = manager.Backups(fake_unit.create(tmp_path), *choices).configure_keeper()
-        keeper_files.REMOTE.write(settings := given[-1][2])
+        keeper_files.update(keeper_files.SECRETS, remote=(settings := given[-1][2]))
         assert given[-1][5].passphrases == settings.passphrases
         assert (settings == remote.settings) == (problem is None)
         return problem.message if problem else ""

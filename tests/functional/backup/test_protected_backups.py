@@ -19,6 +19,7 @@ from cluster.model.advisory import Topic
 from hook import advisories
 from keeper import metrics
 from keeper.backups import policy
+from support import keeper_config
 
 pytestmark = pytest.mark.slow
 KEYS = Keys().rotated(time.time())
@@ -33,7 +34,7 @@ def store(s3_server, authority):
 @pytest.fixture
 def remote(store, bucket, tmp_path):
     settings = parts.s3_settings(bucket, store.port, store.ca)
-    (tmp_path / "remote.json").write_text(settings.to_json())
+    keeper_config.write_secrets(tmp_path, remote=settings)
     return rclone.Remote(settings)
 
 
@@ -41,9 +42,9 @@ def remote(store, bucket, tmp_path):
 def unit(etcd, remote, tmp_path, monkeypatch):
     monkeypatch.setattr(policy, "_MIN_LISTING_INTERVAL", 1.0)
     monkeypatch.setattr(policy, "_MAX_LISTING_INTERVAL", 1.0)
-    (tmp_path / "keys.json").write_text(KEYS.to_json())
+    keeper_config.write_secrets(tmp_path, keys=KEYS)
     identity = {"application": "etcd", "model": "prod", "model_uuid": "0123"}
-    made = Unit(etcd, tmp_path, keys=str(tmp_path / "keys.json"), interval=3600.0, **identity)
+    made = Unit(etcd, tmp_path, keys=KEYS.fingerprint, interval=3600.0, **identity)
     with contextlib.closing(made.keeper):
         yield made
 
@@ -60,8 +61,8 @@ def test_backups_are_verified_and_copied_on_a_write_once_store(
     unit, remote, store, local, tmp_path, monkeypatch
 ):
     store.write_once = True
-    (tmp_path / "copy.json").write_text(local.settings.to_json())
-    unit.change(copy=str(tmp_path / "copy.json"))
+    keeper_config.write_secrets(tmp_path, copy=local.settings)
+    unit.change(copy="copy")
     first = unit.until(lambda s: s.verified_id and s.copies)
     assert not first.problems and not first.problem_message(time.time())
 

@@ -22,7 +22,6 @@ from hook.backups.sources import RestoreSources
 from hook.context.settings import Settings
 from keeper import systemd_unit
 from keeper.backups.scheduler import BackupScheduler
-from keeper.fencing import KNOWN_PEERS_FILE
 from support import fake_unit
 
 pytestmark = pytest.mark.slow
@@ -45,7 +44,6 @@ def production(tmp_path, authority, local):
 def configured(tmp_path, monkeypatch) -> list[keeper_files.Config]:
     """Return the configurations that the second application gives to its keeper."""
     configs: list[keeper_files.Config] = []
-    monkeypatch.setattr(KNOWN_PEERS_FILE, "path", tmp_path / "fence.json")
     monkeypatch.setattr(manager.CHECKED, "path", tmp_path / "checked")
     monkeypatch.setattr(related_remote.FILE, "path", tmp_path / "related")
     monkeypatch.setattr(keeper_status.FILE, "path", tmp_path / "status.json")

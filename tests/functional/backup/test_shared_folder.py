@@ -23,7 +23,6 @@ from hook.backups import manager
 from hook.backups.sources import RestoreSources
 from hook.context.settings import Settings
 from keeper import systemd_unit
-from keeper.fencing import KNOWN_PEERS_FILE
 from machine import systemd
 from support.any_record import replace
 
@@ -43,10 +42,7 @@ class Application:
 
     def configure(self, folder=FOLDER, remote=None):
         site = self.site
-        for each in (
-            *(keeper_files.CONFIG, keeper_files.REMOTE, keeper_files.COPY, keeper_files.KEYS),
-            *(keeper_files.CHOSEN, manager.CHECKED, KNOWN_PEERS_FILE),
-        ):
+        for each in (keeper_files.INPUTS, keeper_files.SECRETS, manager.CHECKED):
             self._monkeypatch.setattr(each, "path", site.folder / each.path.name)
         self._monkeypatch.setattr(keeper_files, "FOLDERS", site.folder / "folders")
         site.node.state.settings = Settings(

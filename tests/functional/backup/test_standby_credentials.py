@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 import time
 
 import archive_site
@@ -23,7 +22,7 @@ from hook.standby import export as exports
 from hook.standby import publishing
 from keeper.standby import tasks
 from keeper.standby.publisher import UpdatePublisher
-from support import keeper_config, standby_app
+from support import keeper_config, standby_app, state_files
 from support.any_record import replace
 from tls.ca import CA, Usage
 from tls.pem_files import TLSFiles
@@ -39,31 +38,31 @@ class Sites:
         self.site, self.far = site, site.folder / "far"
         self.primary = standby_app.Application(site.folder / "near")
         self.standby = standby_app.Application(self.far, "standby")
-        (site.folder / "keeper.json").write_text(site.config.to_json())
-        shutil.copy(site.folder / "remote.json", self.far)
-        (self.far / "keeper.json").write_text(keeper_config.build(folder=self.far).to_json())
-        self.publisher = UpdatePublisher(site.folder / "keeper.json")
+        self.inputs = keeper_config.inputs(site.config)
+        keeper_config.write_secrets(self.far, remote=site.remote.settings)
+        self.publisher = UpdatePublisher()
 
     def give(self, export: exports.Export) -> None:
         self.export = export
-        credentials.FILE.inside(self.far).write(export.primary)
+        keeper_config.write_secrets(self.far, primary=export.primary.to_json())
 
     def publish(self) -> None:
         """Do what a hook and the keeper do on the primary's leader."""
         site, current = self.site, self.primary.current()
-        (site.folder / "keys.json").write_text(current.keys.to_json())
+        keeper_config.write_secrets(site.folder, keys=current.keys)
         site.catalog = Catalog(site.remote, current.folder, keys=current.keys)
         publishing.write_update(self.primary.model, self.primary.node, current.folder)
-        self.publisher.publish()
+        self.publisher.publish(self.inputs)
         notice = Notice(current.fingerprint, sequence=current.sequence)
         Documents(site.remote, current.folder, current.keys).write_notice(notice)
 
     def follow(self):
         """Start the standby's keeper, let it catch up, and return its status."""
-        keeper = tasks.StandbyTasks(lambda: None, self.far / "keeper.json", self.far / "status")
-        keeper.follow_archive()
-        keeper.follow_backups()
-        keeper.follow_archive()
+        keeper = tasks.StandbyTasks(lambda: None, self.far / "status")
+        inputs = keeper_config.inputs(keeper_config.build(folder=self.far))
+        keeper.follow_archive(inputs)
+        keeper.follow_backups(inputs)
+        keeper.follow_archive(inputs)
         return keeper.status
 
     def merged(self) -> exports.Export:
@@ -74,7 +73,7 @@ class Sites:
 
 @pytest.fixture
 def sites(tmp_path, authority, local, monkeypatch):
-    monkeypatch.setattr(keeper_files.STANDBY_UPDATE, "path", tmp_path / "standby-update.bin")
+    state_files.redirect(monkeypatch, tmp_path, keeper_files.SECRETS)
     site = archive_site.Site(tmp_path, authority, local)
     site.online.put("/first", "x")
     yield Sites(site)
@@ -110,9 +109,9 @@ def test_old_update_is_reported_and_undoes_nothing(sites):
     assert sites.follow().problem(time.time()) == credentials.MISSING_UPDATE
 
     stored.write_bytes(new[:-1])
-    UpdatePublisher(sites.site.folder / "keeper.json").publish()
-    keeper_files.STANDBY_UPDATE.path.write_bytes(old)  # as on a former leader
-    sites.publisher.publish()
+    UpdatePublisher().publish(sites.inputs)
+    keeper_files.update(keeper_files.SECRETS, standby_update=old)  # as on a former leader
+    sites.publisher.publish(sites.inputs)
     assert sites.follow().problem(time.time()) == ""
     stored.write_bytes(old)
     assert sites.follow().problem(time.time()) == ""

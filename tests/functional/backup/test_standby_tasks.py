@@ -4,22 +4,19 @@ from __future__ import annotations
 
 import os
 import pathlib
-import shutil
 import socket
 import time
 
 import archive_site
 import pytest
 
-from backup import keeper_status
+from backup import keeper_files, keeper_status
 from backup.catalog.repository import Catalog
 from backup.catalog.signing import Keys
 from backup.remote import objects, rclone
 from backup.remote import settings as remote_settings
-from backup.standby import credentials
 from backup.standby import follower as followers
 from backup.standby.documents import Documents, Notice
-from cluster.model.mode import Mode
 from cluster.model.role_record import Order, Promotion, RoleRecord
 from cluster.modes.promotion import label
 from commands.framework.action_base import ActionError
@@ -27,11 +24,10 @@ from commands.roles import promote
 from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import STAMP_FILE, Stamp
 from etcd.offline import snapshot
-from keeper import mode_file
 from keeper.standby import primary as primary_link
 from keeper.standby import tasks
 from keeper.standby.publisher import UpdatePublisher
-from support import fake_unit, keeper_config, state_files
+from support import fake_unit, keeper_config
 from support.any_record import replace
 
 
@@ -41,21 +37,20 @@ class Standby:
     def __init__(self, site: archive_site.Site, keys: Keys) -> None:
         self.folder = site.folder / "standby"
         self.folder.mkdir()
-        shutil.copy(site.folder / "remote.json", self.folder)
         primary = followers.Primary(archive_site.FOLDER, keys, 1.0, "export")
-        credentials.FILE.inside(self.folder).write(primary)
-        (self.folder / "keeper.json").write_text(keeper_config.build(folder=self.folder).to_json())
-        self.follower = followers.Follower(site.remote, primary, self.folder / "work")
-        self.tasks = tasks.StandbyTasks(
-            lambda: None, self.folder / "keeper.json", self.folder / "status.json"
+        keeper_config.write_secrets(
+            self.folder, remote=site.remote.settings, primary=primary.to_json()
         )
+        self.inputs = keeper_config.inputs(keeper_config.build(folder=self.folder))
+        self.follower = followers.Follower(site.remote, primary, self.folder / "work")
+        self.tasks = tasks.StandbyTasks(lambda: None, self.folder / "status.json")
 
     def follow(self) -> str:
         """Run both tasks, and return the problem in the status."""
-        self.tasks.follow_archive()
-        self.tasks.follow_backups()
-        self.tasks.follow_archive()
-        self.tasks.follow_archive()
+        self.tasks.follow_archive(self.inputs)
+        self.tasks.follow_backups(self.inputs)
+        self.tasks.follow_archive(self.inputs)
+        self.tasks.follow_archive(self.inputs)
         return self.tasks.status.problem(time.time())
 
     def preview(self):
@@ -168,14 +163,14 @@ def test_unreachable_remote_keeps_the_mirror(site, standby):
         closed.bind(("127.0.0.1", 0))
         config = f"[far]\ntype = webdav\nurl = http://127.0.0.1:{closed.getsockname()[1]}\n"
         remote = rclone.Remote(remote_settings.from_config("far:backups", config))
-        (standby.folder / "remote.json").write_text(remote.settings.to_json())
-        standby.tasks.follow_archive()
-        standby.follower = standby.tasks._follower()
+        keeper_config.write_secrets(standby.folder, remote=remote.settings)
+        standby.tasks.follow_archive(standby.inputs)
+        standby.follower = tasks._build_follower(standby.inputs.config)
         preview = standby.preview()
     assert "cannot read the primary's backups" in standby.tasks.status.problem(time.time())
     assert preview.point.revision == made.revision
     assert "the remote cannot be read" in preview.obstacles[0]
-    shutil.copy(site.folder / "remote.json", standby.folder)
+    keeper_config.write_secrets(standby.folder, remote=site.remote.settings)
     assert standby.follow() == ""
 
 
@@ -220,7 +215,7 @@ def test_primary_obeys_only_a_signed_promotion(site, standby, monkeypatch):
     config = replace(
         site.config, export_fingerprint="newer", is_leader=True, workdir=str(root.path / "backup")
     )
-    (site.folder / "keeper.json").write_text(config.to_json())
+    keeper_config.write(site.folder / "keeper.json", config)
     stops = []
     link = primary_link.PrimaryLink(
         lambda: None, site.folder / "keeper.json", lambda: stops.append(1)
@@ -228,14 +223,14 @@ def test_primary_obeys_only_a_signed_promotion(site, standby, monkeypatch):
     promotion = Order("standby", "far", 1.0)
     forger = Documents(site.remote, archive_site.FOLDER, Keys().rotated(time.time()))
     forger.write_promotion(promotion)
-    link.check()
+    link.check(keeper_config.inputs(config))
     assert (stops, root.read_fence()) == ([], None)
     standby.follow()
     assert standby.tasks.status.export_outdated
 
     standby.follower.documents.write_promotion(promotion)
-    link.check()
-    link.check()
+    link.check(keeper_config.inputs(config))
+    link.check(keeper_config.inputs(config))
     assert (stops, root.read_fence().where) == ([1], "standby standby in model far")
 
 
@@ -243,19 +238,18 @@ def test_order_is_found_in_an_earlier_folder_of_the_second_remote(site, standby,
     root = DataRoot(site.folder / "root", owner=None)
     root.current.mkdir(parents=True)
     STAMP_FILE.inside(root.current).write(Stamp("token", 1, None))
-    hanging = site.folder / "hanging.json"
-    os.mkfifo(hanging)  # Any use of the first remote would block.
-    changes = {"folder": "renamed", "remote": str(hanging), "copy": site.config.remote}
+    keeper_config.write_secrets(site.folder, copy=site.remote.settings)
+    monkeypatch.setattr(keeper_files.Config, "root", lambda _: pytest.fail("this remote may hang"))
+    changes = {"folder": "renamed", "copy": "copy"}
     config = replace(
         site.config, export_fingerprint="x", workdir=str(root.path / "backup"), **changes
     )
-    (site.folder / "keeper.json").write_text(config.to_json())
-    state_files.redirect(monkeypatch, site.folder, mode_file.FILE)
+    path = site.folder / "keeper.json"
     order, record = Order("standby", "far", 1.0), RoleRecord(folders=(archive_site.FOLDER,))
     standby.follower.documents.write_promotion(order)
     for known, fenced in ((record.reinstate([label(order)]), False), (record, True)):
-        mode_file.write(Mode(), known)
-        primary_link.PrimaryLink(list, site.folder / "keeper.json", list, copy=True).check()
+        keeper_config.write(path, config, role=known)
+        primary_link.PrimaryLink(list, path, list, copy=True).check(keeper_config.read(path))
         assert (root.read_fence() is not None) is fenced
 
 
@@ -272,13 +266,12 @@ def test_standby_follows_the_index_without_listing(site, standby, monkeypatch):
 
 @pytest.mark.slow
 def test_promoted_application_renews_only_its_own_order(site, standby, monkeypatch):
-    state_files.redirect(monkeypatch, standby.folder, mode_file.FILE)
     monkeypatch.setattr(keeper_status.FILE, "path", standby.folder / "status.json")
     own, documents = Order("standby", "far", 1.0), standby.follower.documents
-    mode_file.write(Mode(), RoleRecord(archive_site.FOLDER, Promotion(own, required=True)))
+    role = RoleRecord(archive_site.FOLDER, Promotion(own, required=True))
 
     def run_keeper() -> Order | None:
-        UpdatePublisher(standby.folder / "keeper.json").publish()
+        UpdatePublisher().publish(replace(standby.inputs, role=role))
         return documents.read_promotion()
 
     assert run_keeper() is None

@@ -103,8 +103,7 @@ class Site:
         monkeypatch.setattr(goal_state, "is_leader", lambda: True)
         monkeypatch.setattr(service, "needs_restart", lambda: self._loaded != self._trusted())
         monkeypatch.setattr(repair_log.FILE, "path", self.folder / "repairs.json")
-        for flag in (keeper_files.AUTH_CHANGED, keeper_files.AUTH_RECORDED):
-            monkeypatch.setattr(flag, "path", self.folder / flag.path.name)
+        monkeypatch.setattr(keeper_files.AUTH_CHANGED, "path", self.folder / "auth-changed")
         monkeypatch.setattr(versions, "_PREFIX_FIXES", ())  # The tests run on any etcd.
         monkeypatch.setattr(trust, "SETTLE", 0.0)
         monkeypatch.setattr(rotation, "RELATION_DELAY", 0.0)

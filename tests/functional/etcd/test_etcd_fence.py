@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import json
 import pathlib
 import re
@@ -11,6 +12,7 @@ import etcd_cluster
 import pytest
 
 import errors
+from backup.keeper_files import KnownPeers
 from cluster.model import rotation_record
 from cluster.model.rotation_record import RotationStage
 from etcd.client.api import Client
@@ -19,7 +21,7 @@ from etcd.datadir.stamp import Stamp
 from etcd.server import config as etcd_config
 from etcd.server.config import InitialClusterState
 from keeper import fencing
-from keeper.fencing import FenceGuard, KnownPeers
+from keeper.fencing import FenceGuard
 from support import keeper_config, waiting
 from support.any_record import replace
 from tls import ca, generation_uri, pem_files, store
@@ -116,26 +118,21 @@ def test_old_majority_stops_when_it_finds_a_later_generation(
 ):
     old = members.bootstrap(3, 1, TOKENS[0])
     survivor = old[0].peer_url
-    guards, roots = [], {}
+    checks, roots = [], {}
     for index in (1, 2):
         root = DataRoot(tmp_path / f"root-{index}", owner=None)
         root.create_current(Stamp(TOKENS[0], 1, None, f"etcd-{index}"))
         others = {n.peer_url: n.name for n in old if n is not old[index]}
         known = KnownPeers(str(tmp_path), str(root.path), others, {})
-        known_file, config = tmp_path / f"fence-{index}.json", tmp_path / f"keeper-{index}.json"
-        known_file.write_text(known.to_json())
-        tls = cluster.tls
-        config.write_text(
-            keeper_config.build(local=old[index].client_url, tls=tls, token=TOKENS[0]).to_json()
-        )
         node = old[index]
-        guards.append(
-            FenceGuard(lambda: None, lambda: None, known_file, config, members.peer(index),
-                        lambda n=node: n.process is not None, node.stop)
-        )  # fmt: skip
+        config = keeper_config.build(local=node.client_url, tls=cluster.tls, token=TOKENS[0])
+        guard = FenceGuard(
+            list, list, members.peer(index), lambda n=node: n.process is not None, node.stop
+        )
+        checks.append(functools.partial(guard.check, keeper_config.inputs(config, peers=known)))
         roots[index] = root
     until = time.monotonic() + waiting.TIMEOUT
-    while any(guard.check() != fencing.NORMAL_INTERVAL for guard in guards):
+    while any(check() != fencing.NORMAL_INTERVAL for check in checks):
         assert time.monotonic() < until, "all members must connect"
         time.sleep(0.2)
     assert all(node.process for node in old)
@@ -153,8 +150,8 @@ def test_old_majority_stops_when_it_finds_a_later_generation(
     until = time.monotonic() + waiting.TIMEOUT
     while any(old[index].process for index in (1, 2)):
         assert time.monotonic() < until, "the old majority must stop"
-        for guard in guards:
-            guard.check()
+        for check in checks:
+            check()
         time.sleep(0.2)
     for root in roots.values():
         found = root.read_fence()

@@ -10,7 +10,6 @@ import ssl
 import etcd_cluster
 import pytest
 
-from backup import keeper_files
 from keeper.exporter import Exporter
 from keeper.monitor import ClusterMonitor, Reachability
 from relations import cos
@@ -80,20 +79,20 @@ def serve(cluster, folder) -> Exporter:
         metrics_port=port,
     )
     path = folder / "keeper.json"
-    path.write_text(config.to_json())
-    watched = ClusterMonitor(lambda: None, path)
+    keeper_config.write(path, config)
+    watched = ClusterMonitor(lambda: None)
 
     def sight() -> Reachability | None:
-        watched.poll()
+        watched.poll(keeper_config.read(path))
         return watched.reachability
 
     made = Exporter(path, folder / "status.json", tls, sight)
-    made.apply_config()
+    made.apply_config(keeper_config.read(path))
     return made
 
 
 def port_of(exporter: Exporter) -> int:
-    return keeper_files.CONFIG.at(exporter._config).load().metrics_port
+    return exporter._inputs.load().config.metrics_port
 
 
 def scrape(exporter: Exporter, path: str = "/metrics", ca: str | None = None):
@@ -133,13 +132,13 @@ def test_minimum_tls_version_is_enforced(cluster, three):
             return spoken.version()
 
     assert speak() == "TLSv1.2"
-    config = keeper_files.CONFIG.at(three._config).load()
+    config = three._inputs.load().config
     strict = replace(config, tls_min_version="TLS1.3")
-    three._config.write_text(strict.to_json())
+    keeper_config.write(three._inputs.path, strict)
     with pytest.raises(ssl.SSLError, match="version"):
         speak()
     assert scrape(three, ca=str(cluster.tls.ca))[0] == 200
-    three._config.write_text(config.to_json())
+    keeper_config.write(three._inputs.path, config)
 
 
 def test_metrics_count_the_members(three):
@@ -206,9 +205,9 @@ def test_unknown_path_is_not_found(exporter):
 def test_port_change_is_applied(cluster, exporter):
     before = port_of(exporter)
     (port,) = etcd_cluster.free_ports(1)
-    text = exporter._config.read_text().replace(str(before), str(port))
-    exporter._config.write_text(text)
-    exporter.apply_config()
+    text = exporter._inputs.path.read_text().replace(str(before), str(port))
+    exporter._inputs.path.write_text(text)
+    exporter.apply_config(exporter._inputs.load())
     assert scrape(exporter)[0] == 200
     with pytest.raises(OSError):
         socket.create_connection(("127.0.0.1", before), timeout=5)
@@ -217,10 +216,10 @@ def test_port_change_is_applied(cluster, exporter):
 @pytest.mark.slow
 def test_exporter_retries_a_port_that_is_in_use(cluster, exporter, caplog):
     (port,) = etcd_cluster.free_ports(1)
-    text = exporter._config.read_text().replace(str(port_of(exporter)), str(port))
+    text = exporter._inputs.path.read_text().replace(str(port_of(exporter)), str(port))
     with socket.create_server(("127.0.0.1", port)), caplog.at_level("INFO"):
-        exporter._config.write_text(text)
-        exporter.apply_config()
+        exporter._inputs.path.write_text(text)
+        exporter.apply_config(exporter._inputs.load())
     assert "Cannot serve metrics" in caplog.text
-    exporter.apply_config()
+    exporter.apply_config(exporter._inputs.load())
     assert scrape(exporter)[0] == 200

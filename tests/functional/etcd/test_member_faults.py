@@ -7,7 +7,7 @@ import threading
 
 import member_faults
 import pytest
-from keeper_settings import keeper_file
+from keeper_settings import build_inputs
 
 from backup import create, worker
 from cluster.model import view
@@ -31,7 +31,7 @@ def _reports(tmp_path, monkeypatch):
 def check_data(cluster, node) -> Fault:
     """Run the data watchdog of a node once, and return what it reports."""
     status = cluster.folder / "status.json"
-    watchdog.DataWatchdog(lambda: None, keeper_file(cluster, node), status).check()
+    watchdog.DataWatchdog(lambda: None, status).check(build_inputs(cluster, node))
     return fault_reports.DATA.read().fault
 
 
@@ -128,7 +128,7 @@ def test_member_with_blocked_log_output_is_diagnosed_as_hung(cluster, monkeypatc
     cluster.bootstrap(3)
     node = member_faults.follower(cluster)
     woken = []
-    dog = watchdog.StallWatchdog(lambda: woken.append(True), keeper_file(cluster, node))
+    dog = watchdog.StallWatchdog(lambda: woken.append(True))
     # This test runs without systemd.
     monkeypatch.setattr(fault_reports, "ready_pid", lambda: node.process.pid)
     with member_faults.blocked_log(cluster, node):
@@ -141,12 +141,12 @@ def test_member_with_blocked_log_output_is_diagnosed_as_hung(cluster, monkeypatc
             (node.name, True)
         ]
         assert health.reason("healthy") == "degraded"
-        dog.check()
+        dog.check(build_inputs(cluster, node))
         assert not woken
-        dog.check()
+        dog.check(build_inputs(cluster, node))
         assert woken
         assert fault_reports.current_stall() is Fault.HUNG
     node.start()
     cluster.await_healthy()
-    dog.check()
+    dog.check(build_inputs(cluster, node))
     assert not fault_reports.STALL.exists()

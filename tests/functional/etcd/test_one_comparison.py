@@ -10,7 +10,7 @@ import time
 
 import member_faults
 import pytest
-from keeper_settings import keeper_file
+from keeper_settings import build_inputs
 
 from backup import create, keeper_files, verify, worker
 from backup.restore import fetch
@@ -23,7 +23,7 @@ from keeper import watchdog
 from keeper.backups import shared_checks
 from keeper.exporter import Exporter
 from machine import processes, waiting
-from support import memory_store
+from support import keeper_config, memory_store
 
 pytestmark = pytest.mark.slow
 
@@ -54,7 +54,7 @@ class Unit:
 
     def __init__(self, cluster, node) -> None:
         self.reach = worker.Cluster((node.client_url,), node.client_url, cluster.tls)
-        self.folder, self.config = node.folder, keeper_file(cluster, node)
+        self.folder, self.inputs = node.folder, build_inputs(cluster, node)
         self.status = node.folder / "status.json"
         self.id = f"{cluster.client(node).status().member_id:x}"
         self.said: list[str] = []
@@ -91,7 +91,7 @@ class Unit:
         record = keeper_files.DATA_CONFIRMED.beside(self.status).path
         record.touch()
         os.utime(record, (time.time() - 86400,) * 2)
-        watchdog.DataWatchdog(lambda: None, self.config, self.status).check()
+        watchdog.DataWatchdog(lambda: None, self.status).check(self.inputs)
 
 
 @pytest.mark.parametrize(("size", "reads"), [(1, 1), (3, 2), (5, 3)])
@@ -173,7 +173,8 @@ def test_failed_comparison_leaves_a_backup_that_is_only_restored(
 def test_check_that_never_concludes_is_reported_until_it_does(cluster, monkeypatch):
     client, node = cluster.bootstrap(2).client(timeout=30), cluster.nodes[0]
     unit, found, revision = Unit(cluster, node), health.check_health(client), client.revision()
-    exporter = Exporter(unit.config, unit.status)
+    keeper_config.write(unit.folder / "keeper.json", unit.inputs.config)
+    exporter = Exporter(unit.folder / "keeper.json", unit.status)
     with monkeypatch.context() as patch:
         inject_into_children(patch, NO_ROOM)
         unit.check_after_a_day()

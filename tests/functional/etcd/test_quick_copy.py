@@ -28,18 +28,17 @@ class Follower:
         self.root.current.mkdir()
         self.root.etcd_dir.symlink_to(self.node.data_dir)
         endpoints = tuple(each.client_url for each in cluster.nodes)
-        self.config = cluster.folder / "keeper.json"
         config = keeper_config.build(
             local=self.node.client_url, tls=cluster.tls, folder=cluster.folder, endpoints=endpoints
         )
-        self.config.write_text(config.to_json())
+        self.inputs = keeper_config.inputs(config)
         self.hooks = []
         self.start_keeper()
 
     def start_keeper(self) -> None:
         status = self.cluster.folder / "status.json"
-        self.keeper = watchdog.DataWatchdog(lambda: self.hooks.append(1), self.config, status)
-        self.keeper.check()
+        self.keeper = watchdog.DataWatchdog(lambda: self.hooks.append(1), status)
+        self.keeper.check(self.inputs)
 
     def restart(self) -> None:
         self.node.stop()
@@ -76,7 +75,7 @@ def test_copy_of_a_damaged_leader_is_marked(follower, restarted):
     if restarted:  # This resets etcd's count of transfers.
         follower.restart()
     assert follower.cluster.client(follower.node).get("kept").value == b"Xriginal-value"
-    follower.keeper.check()
+    follower.keeper.check(follower.inputs)
     assert follower.root.is_unchecked_copy() and follower.hooks
 
 
@@ -94,13 +93,13 @@ def test_other_units_see_a_copy_before_its_keeper_does(follower):
     assert is_published()
     follower.receive_copy(damaged=False)
     assert not is_published()
-    follower.keeper.check()
+    follower.keeper.check(follower.inputs)
     assert is_published() and not follower.root.is_unchecked_copy()
 
     follower.hooks.clear()
     follower.start_keeper()
     follower.cluster.etcdctl("defrag", "--cluster")
-    follower.keeper.check()
+    follower.keeper.check(follower.inputs)
     follower.restart()
-    follower.keeper.check()
+    follower.keeper.check(follower.inputs)
     assert not follower.hooks, "no restart and no defragmentation counts as a copy"

@@ -184,9 +184,8 @@ def test_largest_prefixes_are_reported_at_a_useful_depth(cluster, member):
 def test_recorded_sizes_give_a_trend(cluster, member, tmp_path):
     status, path = cluster.client().status(), tmp_path / "sizes"
     trend.record(status.cluster_id, 0, time.time() - 7200, path)
-    config = tmp_path / "keeper.json"
-    config.write_text(keeper_config.build(local=member.client_url, tls=cluster.tls).to_json())
-    service.record_size(config, path)
+    config = keeper_config.build(local=member.client_url, tls=cluster.tls)
+    service.record_size(keeper_config.inputs(config), path)
     found = trend.estimate(status.cluster_id, time.time(), path)
     assert found and found.rate > 0 and found.seconds == pytest.approx(7200, abs=60)
     ((revision, _),) = trend.read_revisions(status.cluster_id, time.time(), path)

@@ -162,6 +162,11 @@ class Cluster:
                 raise CommandError(f"{command}: {error.stdout}{error.stderr}") from error
             return f"{error.stdout}{error.stderr}"
 
+    def keeper_remote(self, unit: str) -> dict[str, Any]:
+        """Return the settings of the remote that a unit's keeper uses, or {} if it has none."""
+        stored = self.shell(unit, "cat /etc/etcd/keeper-secrets.json 2>/dev/null || echo {}")
+        return json.loads(stored).get("remote") or {}
+
     def everywhere(self, command: str) -> dict[str, str]:
         """Run a command as root on each unit in turn, and return the output by unit."""
         return {unit: self.shell(unit, command).strip() for unit in self.units()}

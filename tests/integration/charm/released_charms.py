@@ -165,3 +165,5 @@ def check_refreshed(cluster: Cluster, load: Load | None = None) -> None:
     assert cluster.run("health").results["healthy"] == "true"
     for unit in units:
         assert "is healthy" in cluster.shell(unit, "etcd-admin health")
+        files = cluster.shell(unit, "cd /etc/etcd && stat -c '%a %n' *.json").splitlines()
+        assert sorted(files) == ["600 keeper-secrets.json", "644 admin.json", "644 keeper.json"]

@@ -112,7 +112,7 @@ def test_previous_remote_is_used_if_new_one_fails(cluster: Cluster, store: str):
     try:
         blocked(cluster, "previous remote")
         for unit in cluster.units():
-            output = cluster.shell(unit, "cat /etc/etcd/remote.json")
+            output = cluster.keeper_remote(unit)["config"]
             assert f"{store}:{bucket.PORT}" in output
         action = cluster.refusal("list-backups")
         assert "vault:backups" in action and "cannot be reached" in action

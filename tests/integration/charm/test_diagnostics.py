@@ -78,7 +78,9 @@ def test_report_contains_no_etcd_key_or_secret(cluster: Cluster, tmp_path):
         UNIT, "journalctl -u etcd | grep -m1 -o /planted/small/key"
     )
     private = cluster.shell(UNIT, "sed -sn 2p /etc/etcd/tls/*/key.pem").split()
-    signing = re.findall("[0-9a-f]{64}", cluster.shell(UNIT, "cat /etc/etcd/backup-keys.json"))
+    signing = re.findall(
+        '"value": "([0-9a-f]{64})"', cluster.shell(UNIT, "cat /etc/etcd/keeper-secrets.json")
+    )
     assert private and signing
     results, files = fetch_report(cluster, "report", tmp_path)
     for name, text in files.items():

@@ -129,7 +129,7 @@ def test_db_client_loses_access(cluster, departed):
 
 def test_bucket_credentials_are_deleted(cluster):
     def has_bucket() -> bool:
-        return "s3:backups" in cluster.shell(UNIT, "cat /etc/etcd/remote.json", ok=False)
+        return "s3:backups" in str(cluster.keeper_remote(UNIT))
 
     cluster.juju.integrate("etcd:s3-credentials", "s3")
     eventually(has_bucket, 60)

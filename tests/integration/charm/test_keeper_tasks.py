@@ -1,4 +1,4 @@
-"""The unit's status shows a failing task of the keeper, but no error from a past outage."""
+"""The keeper restarts its archiver only when it must, and reports a task that keeps failing."""
 
 from __future__ import annotations
 
@@ -21,6 +21,26 @@ def cluster(juju: jubilant.Juju, etcd_charm: pathlib.Path) -> Cluster:
 
 def await_keeper_status(cluster: Cluster, unit: str, text: str) -> None:
     eventually(lambda: text in cluster.shell(unit, f"cat {STATUS}", ok=False))
+
+
+def test_archiver_restarts_only_for_its_own_settings(juju: jubilant.Juju, cluster: Cluster):
+    def list_archivers() -> list[str]:
+        found = cluster.everywhere("pgrep -f 'keeper[.]archiver' || true")
+        return [f"{unit} {pid}" for unit, pids in found.items() for pid in pids.split()]
+
+    eventually(list_archivers, timeout=180)
+    (before,) = list_archivers()
+    unit = before.split()[0]
+    unrelated = {"backup-interval": "11m", "archive-retention": "3d", "auto-defrag": False}
+    juju.config("etcd", unrelated)
+    await_keeper_status(cluster, unit, '"interval": 660.0')
+    assert list_archivers() == [before]
+
+    juju.config("etcd", {"archive-interval": "7s"})
+    status = "cat /var/lib/etcd-keeper/archive.json"
+    eventually(lambda: '"interval": 7.0' in cluster.shell(unit, status))
+    (after,) = list_archivers()
+    assert after != before
 
 
 def test_status_shows_no_backup_failure_after_recovery(juju: jubilant.Juju, cluster: Cluster):

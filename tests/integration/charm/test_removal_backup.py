@@ -72,8 +72,7 @@ def test_single_unit_saves_its_last_write_after_an_agent_restart(cluster):
 def test_units_wait_for_the_store_of_a_relation_that_was_just_removed(cluster):
     cluster.run("create-backup")
     cluster.juju.remove_relation("etcd:s3-credentials", "s3:s3-credentials")
-    test = "test -e /etc/etcd/remote.json || echo gone"
-    eventually(lambda: all("gone" in each for each in cluster.everywhere(test).values()))
+    eventually(lambda: not any(map(cluster.keeper_remote, cluster.units())))
     cluster.juju.config("s3", {"fault": "down"})
     eventually(lambda: "down" in cluster.juju.status().apps["s3"].app_status.message)
     cluster.put("last", "write of three")

@@ -15,7 +15,7 @@ from cluster_under_test import Cluster, eventually
 pytestmark = [pytest.mark.slow, pytest.mark.minijuju]
 
 PROCESS = "systemctl show -p MainPID etcd"
-KEEPER = "cat /etc/etcd/keeper.json"
+KEEPER = """sed -n '/^ "config"/,/^ }/p' /etc/etcd/keeper.json"""  # The mode in it does change.
 
 
 @pytest.fixture
@@ -59,6 +59,7 @@ def test_cluster_serves_until_the_records_follow(home, juju_model, etcd_charm, t
         restore_etcd(cluster)
         cluster.put("before", "kept")
         processes, keepers = cluster.everywhere(PROCESS), cluster.everywhere(KEEPER)
+        assert all("endpoints" in each for each in keepers.values())
 
         restore_controller(home, tmp_path / "controller.db")
         juju.config("etcd", {"recover-quorum-loss": True})

@@ -50,11 +50,7 @@ def relate(cluster: Cluster) -> None:
 
 
 def remote_settings(cluster: Cluster, unit: str) -> dict:
-    """Return a unit's `remote.json`, or {} if it has none."""
-    name = cluster.leader() if unit == "leader" else unit
-    return json.loads(
-        cluster.shell(name, "cat /etc/etcd/remote.json 2>/dev/null || echo {}", ok=False)
-    )
+    return cluster.keeper_remote(cluster.leader() if unit == "leader" else unit)
 
 
 def created(cluster: Cluster) -> str:
@@ -122,7 +118,10 @@ def test_backups_continue_after_key_rotation(cluster: Cluster, schema: int):
     cluster.wait_healthy(UNITS)
     second = created(cluster)
     assert all(each in listing(cluster) for each in (first, second))
-    assert cluster.shell(cluster.leader(), "stat -c %a /etc/etcd/remote.json").strip() == "600"
+    assert (
+        cluster.shell(cluster.leader(), "stat -c %a /etc/etcd/keeper-secrets.json").strip()
+        == "600"
+    )
 
     cluster.juju.remove_relation("etcd:s3-credentials", "s3:s3-credentials")
     eventually(lambda: not any(remote_settings(cluster, unit) for unit in cluster.units()))

@@ -25,7 +25,7 @@ def cluster(juju, etcd_charm) -> Cluster:
 
 
 def read_keeper_config(cluster: Cluster) -> dict:
-    return json.loads(cluster.shell(UNIT, "cat /etc/etcd/keeper.json"))
+    return json.loads(cluster.shell(UNIT, "cat /etc/etcd/keeper.json"))["config"]
 
 
 def write_and_list(cluster: Cluster, command: str) -> set[str]:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import datetime
-import json
 import re
 import shutil
 import time
@@ -85,7 +84,7 @@ def test_cluster_and_client_survive_an_attack_and_the_loss_of_the_model(
         client = cluster.credentials(tmp_path / "client", "alice")
         with monitoring.running(prometheus.configure(tmp_path / "monitor", cluster)) as monitor:
             vanished = 'ALERTS{alertname="EtcdBackupsVanished"}'
-            stolen = json.loads(cluster.shell("etcd/0", "cat /etc/etcd/remote.json"))["config"]
+            stolen = cluster.keeper_remote("etcd/0")["config"]
             written = shell.run(f"(cd {client}; . ./env; {WRITER})")
             assert monitor.query(vanished) == []
             before = datetime.datetime.now(datetime.timezone.utc)

@@ -109,8 +109,7 @@ def test_etcd_user_has_only_the_access_it_needs(cluster: Cluster):
     for command in (
         "cat /etc/etcd/tls/client/key.pem",
         "cat /etc/etcd/tls/founder/key.pem",
-        "cat /etc/etcd/remote.json",
-        "cat /etc/etcd/backup-keys.json",
+        "cat /etc/etcd/keeper-secrets.json",
         "ls /var/lib/etcd/kept",
         "ln -s /etc/gshadow /var/lib/etcd/fetched",
         "ln -s /etc/profile.d /var/lib/etcd/current/x",

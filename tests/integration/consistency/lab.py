@@ -496,8 +496,7 @@ class Lab:
         bucket.use(self.juju, address)
 
         def takes() -> bool:
-            told = self.cluster.shell(self.units()[0], "cat /etc/etcd/remote.json", ok=False)
-            return "vault" in told
+            return "vault" in str(self.cluster.keeper_remote(self.units()[0]))
 
         cluster_under_test.eventually(takes)
 

@@ -103,7 +103,7 @@ def test_running_cluster_restores_backup_of_another_application(
     new.wait_healthy(1)
     bucket.use(new.juju, address, new.app)
     leader = new.leader()
-    eventually(lambda: "vault" in new.shell(leader, "cat /etc/etcd/remote.json", ok=False))
+    eventually(lambda: "vault" in str(new.keeper_remote(leader)))
     shown = new.run("list-backups", cluster_name="first", format="json").results["backups"]
     oldest = json.loads(shown)[-1]["id"]
     assert oldest not in new.run("list-backups").results["backups"]

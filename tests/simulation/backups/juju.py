@@ -26,7 +26,6 @@ from hook.backups import damage_reports, last_writes
 from hook.backups.manager import Backups
 from hook.backups.sources import RestoreSources
 from hook.context.settings import Settings
-from keeper.maintenance import store as maintenance_store
 from simulation.backups import etcd
 from simulation.backups.world import CLOCK, FOLDER, Violation
 
@@ -125,24 +124,21 @@ def configure_keeper() -> None:
     world = CLOCK.world
     machine, app = world.machine, world.machine.app
     claimant, options = build_backups().claimant, dict(app.options)
-    options["copy"] = str(keeper_files.COPY) if options["copy"] and options["remote"] else ""
-    options["remote"] = str(keeper_files.REMOTE) if options["remote"] else ""
-    fingerprint = f"{options['copy']} {world.buckets['primary'].settings.fingerprint}"
+    remote, copy = (world.buckets[name].settings for name in ("primary", "copy"))
+    options["copy"] = copy.fingerprint if options["copy"] and options["remote"] else ""
+    options["remote"] = remote.fingerprint if options["remote"] else ""
     machine.config = keeper_files.Config(
         machine.name, machine.member, ("here",), "here", "", "", "",
         generation=app.generation.number, token=app.generation.token,
         highest_revision=revision_bump.highest_known(app.generation),
         application="etcd", model=claimant.model, model_uuid=claimant.model_uuid,
         restored_from=claimant.continues, owner_wrote_at=claimant.owner_wrote_at,
-        workdir=f"{machine.data_root}/backup", keys=str(keeper_files.KEYS),
-        local_snapshot_interval=3600.0, remote_fingerprint=fingerprint, **options,
+        workdir=f"{machine.data_root}/backup", keys=app.keys.fingerprint,
+        local_snapshot_interval=3600.0, secrets=str(keeper_files.SECRETS), **options,
     )  # fmt: skip
-    keeper_files.CONFIG.write(machine.config)
-    keeper_files.KEYS.write(app.keys)
-    keeper_files.REMOTE.write(world.buckets["primary"].settings)
-    keeper_files.COPY.write(world.buckets["copy"].settings)
+    keeper_files.update(keeper_files.SECRETS, remote=remote, copy=copy, keys=app.keys)
     hold = Hold.RESTORE if app.restoring else Hold.NONE
-    maintenance_store.INSTRUCTIONS.write(maintenance_store.Instructions(None, hold))
+    keeper_files.update(keeper_files.INPUTS, optional_config=machine.config, hold=hold)
 
 
 class Chosen(NamedTuple):
@@ -202,7 +198,7 @@ def recover() -> tuple[Source, Snapshot] | None:
 
 def take_last_backup() -> None:
     """Make one attempt to save the last writes, as the last unit's removal does."""
-    config = keeper_files.CONFIG.read()
+    config = keeper_files.read_config()
     if config and (target := last_writes.find_target(config)):
         with contextlib.suppress(*REFUSALS):
             last_writes.save(config, rclone.Remote(target.settings), archives=False)

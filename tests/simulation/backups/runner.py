@@ -83,7 +83,7 @@ class Runner:
 
     def _start_keeper(self, machine: Machine) -> None:
         status = machine.status_file
-        paths = (keeper_files.CONFIG.path, status, status.with_name("manifests"))
+        paths = (keeper_files.INPUTS.path, status, status.with_name("manifests"))
         machine.keeper = BackupScheduler(lambda: None, *paths, etcd.HOST)
         machine.local_snapshots = LocalSnapshots(SnapshotPaths(), host=etcd.HOST)
 
@@ -94,12 +94,12 @@ class Runner:
         while not local_policy.may_start(*place, etcd.HOST.clock.time()):
             if self.random.random() < 0.1:
                 before = store.read()
-                machine.local_snapshots.poll()
+                machine.local_snapshots.poll(keeper_files.INPUTS.read())
                 if any(each.id not in {s.id for s in before} for each in store.read()):
                     raise Violation("a local snapshot is taken in another member's time slot")
             world.now += 5
         before = store.read_sound()
-        machine.local_snapshots.poll()
+        machine.local_snapshots.poll(keeper_files.INPUTS.read())
         kept = store.read_sound()
         machine.has_snapshots = bool(kept)
         if kept != before:
@@ -152,7 +152,7 @@ class Runner:
         app = self.deploy("5a5a5a5a", primary.options | {"interval": 0.0, "copy": False}, units=1)
         self.standby = app.machines[0]
         (self.standby.data_root / "backup").mkdir()
-        credentials.FILE.write(credentials.Primary(app.options["folder"], primary.keys, 10.0))
+        credentials.write(credentials.Primary(app.options["folder"], primary.keys, 10.0))
         self.standby.keeper = StandbyTasks(lambda: None)
 
     def poll_standby(self) -> Snapshot | None:
@@ -161,7 +161,7 @@ class Runner:
         world.machine = machine = self.standby
         world.now += 60
         for step in ("follow_archive", "follow_backups", "follow_archive"):
-            getattr(machine.keeper, step)()
+            getattr(machine.keeper, step)(keeper_files.INPUTS.read())
         status, found = machine.keeper.status, None
         if status.backup:
             with etcd.work_directory() as folder:

@@ -16,7 +16,6 @@ import yaml
 from ops import testing
 
 from backup import archiver_status, keeper_files, keeper_status
-from backup.standby import credentials
 from cluster import plan
 from cluster.access.accounts import AuthChange, AuthOperation
 from cluster.access.model import ROLE_PREFIX, AuthStore
@@ -35,7 +34,7 @@ from hook.context import config_rollout, local_state
 from hook.context.unit import HookState, Node, with_observation, with_readiness
 from hook.lifecycle import installed_releases
 from hook.reconcile import fast_path
-from keeper import mode_file, reporting
+from keeper import reporting
 from keeper.maintenance import store as maintenance_store
 from machine.state_file import StateFile
 from relations import certificates, cos, db, etcd_client, haproxy
@@ -43,7 +42,6 @@ from relations.peer import goal_state, network, schema
 from relations.peer.relation import Peers
 from simulation.long_term.member import LockedOutError, Member, verify
 from support import fake_unit, state_files
-from tls import deadline
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -51,13 +49,10 @@ if TYPE_CHECKING:
 _META = yaml.safe_load((pathlib.Path(__file__).parents[3] / "metadata.yaml").read_text())
 _CHARM_FILES = (
     *(each for each in vars(keeper_files).values() if isinstance(each, StateFile)),
-    credentials.FILE,
-    deadline.FILE,
     fast_path.FILE,
     local_state.DATA_CHECK_FILE,
     local_state.JOINS_FILE,
     local_state.TIMERS_FILE,
-    mode_file.FILE,
     unit_status.FILE,
 )
 _KEEPER_FILES = (
@@ -172,8 +167,8 @@ class Application:
             planned, seen = self._run_planner(member, node)
             node = with_observation(node, seen.etcd, seen.disk)
             clients = run.serve_clients(charm, node, certs, steady=not planned.steps)
-            keys = node.peers.ensure_backup_keys(keeper_files.KEYS.read())
-            keeper_files.KEYS.write(keys)
+            keys = node.peers.ensure_backup_keys(keeper_files.SECRETS.read().keys)
+            keeper_files.update(keeper_files.SECRETS, keys=keys)
             status = run.report_status(node, planned, certs.status, clients, clients.problem)
             member.status = status.render(member.unit)
             member.advisories = [each.message for each in status.advisories]

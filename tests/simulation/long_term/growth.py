@@ -21,7 +21,7 @@ class Backups(Participant):
 
     def act(self) -> None:
         now, settings = self.world.now, Settings()
-        keys = keeper_files.KEYS.inside(self.app.leader.folder).read()
+        keys = keeper_files.SECRETS.inside(self.app.leader.folder).read().keys
         self.revision += 10
         segment = archive.Segment(7, self.revision - 9, self.revision, now - 2, now - 1, "0" * 32)
         self.store.child("here/archive").put_bytes(segment.name, b"changes")

@@ -36,7 +36,7 @@ class Standby(Participant):
         with self.app.unit() as (charm, node):
             publishing.write_update(charm.model, node, FOLDER)
             current = publishing.record_export(charm.model, node, FOLDER)
-            update = updates.parse(keeper_files.STANDBY_UPDATE.read(), current.keys)
+            update = updates.parse(keeper_files.SECRETS.read().standby_update, current.keys)
         assert len(current.bounded().to_text()) <= export.MAX_LENGTH
         for old in self.store.list(f"{FOLDER}/snapshots"):
             self.store.delete(f"{FOLDER}/snapshots/{old.name}")

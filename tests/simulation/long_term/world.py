@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING
 from backup import keeper_files
 from keeper import metrics
 from simulation.long_term.application import Application
-from tls import deadline
 
 if TYPE_CHECKING:
     import pathlib
@@ -129,7 +128,7 @@ class World:
         """Return the text of each alert. Each must also be an advisory of its unit."""
         found: list[str] = []
         for member in (member for app in self.applications for member in app.running):
-            stored = deadline.FILE.inside(member.folder).read()
+            stored = keeper_files.SECRETS.inside(member.folder).read().deadlines
             page = metrics.render(None, keeper_files.Status(), None, self.now, deadlines=stored)
             alerts = [(subject, fix.replace('\\"', '"')) for subject, fix in _ALERT.findall(page)]
             for subject, fix in alerts:
@@ -144,5 +143,5 @@ class World:
         for each in self.participants:
             yield from each.dates()
         for member in (member for app in self.applications for member in app.running):
-            for each in deadline.FILE.inside(member.folder).read():
+            for each in keeper_files.SECRETS.inside(member.folder).read().deadlines:
                 yield from (each.at - each.notice + 3600, each.at - 1800)

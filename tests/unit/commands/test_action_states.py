@@ -12,7 +12,8 @@ import charm_context
 import pytest
 from ops import testing
 
-from backup import archiver_status
+from backup import archiver_status, keeper_files
+from backup.keeper_files import KnownPeers
 from cluster.model import generation, view
 from cluster.model.generation import (
     Generation,
@@ -33,7 +34,6 @@ from hook.backups import fencing
 from hook.context.unit import Node
 from hook.lifecycle import admin_command
 from hook.lifecycle.admin_command import AdminConfig
-from keeper.fencing import KNOWN_PEERS_FILE, KnownPeers
 from machine import juju_exec, latency
 from relations.peer import goal_state, schema
 from support import fake_host, state_files
@@ -138,7 +138,7 @@ def enter(monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path):
         )
         named = {url: m.name or "a new member" for m in found.members for url in m.peer_urls}
         known = KnownPeers("/", "/", named, {})
-        state_files.store(monkeypatch, tmp_path, KNOWN_PEERS_FILE, known)
+        keeper_files.update(keeper_files.INPUTS, peers=known)
         monkeypatch.setattr(
             fencing, "query_generations", lambda *_: dict.fromkeys(list(named)[:1])
         )

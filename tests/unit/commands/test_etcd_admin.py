@@ -27,7 +27,7 @@ from hook.backups.manager import Backups
 from hook.lifecycle import admin_command
 from hook.lifecycle.admin_command import AdminConfig
 from machine import juju_exec
-from support import fake_unit, state_files
+from support import fake_unit, keeper_config, state_files
 from support.any_record import replace
 from tls import store
 
@@ -136,10 +136,9 @@ def test_missing_remote_gives_the_same_error_as_the_action(
     mine = Backups(fake_unit.create(tmp_path), chosen, "here")
     with pytest.raises(errors.BackupError) as refused:
         mine.build_operations().recovery_points()
-    (tmp_path / "remote.json").write_text(RemoteSettings("", str(tmp_path)).to_json())
-    config = replace(mine._keeper_config(), remote=str(tmp_path / "remote.json"))
-    config = keeper_files.Config.from_json(config.to_json())
-    monkeypatch.setattr(admin_host, "keeper_config", lambda: config)
+    keeper_files.update(keeper_files.SECRETS, remote=RemoteSettings("", str(tmp_path)))
+    config = replace(mine._keeper_config(), remote="previous", secrets=str(keeper_files.SECRETS))
+    keeper_files.INPUTS.write(keeper_config.inputs(config))
     with pytest.raises(errors.BackupError) as from_admin:
         admin_host.AdminHost(AdminConfig(())).backups().recovery_points()
     assert str(from_admin.value) == str(refused.value)

@@ -70,7 +70,7 @@ NO_QUORUM = replace(HEALTHY, problem="no quorum", quorum=False)
 def check(monkeypatch, tmp_path):
     """Return a function that runs `health` on a default deployment, given etcd's findings."""
     config = keeper_config.build(folder=tmp_path, remote="", local_snapshot_interval=3600.0)
-    state_files.store(monkeypatch, tmp_path, keeper_files.CONFIG, config)
+    keeper_files.update(keeper_files.INPUTS, optional_config=config)
     monkeypatch.setattr(crashes.FILE, "path", tmp_path / "crashes")
     monkeypatch.setattr(host, "measure_memory", lambda: Memory(1 << 30, 20480))
     monkeypatch.setattr(health_command, "describe_overdue_checks", lambda *_: "")
@@ -128,7 +128,10 @@ def test_restore_is_recent_but_no_repair(check):
 def test_one_figure_counts_the_archive(check, monkeypatch, tmp_path):
     now = time.time()
     monkeypatch.setattr(time, "time", lambda: now)
-    keeper_files.CONFIG.write(keeper_config.build(folder=tmp_path, remote="r", interval=60.0))
+    keeper_files.update(
+        keeper_files.INPUTS,
+        optional_config=keeper_config.build(folder=tmp_path, remote="r", interval=60.0),
+    )
     status = keeper_config.healthy_status(now)
     archiver = ArchiverStatus(at=now, head=100, stored=99, waiting_since=now - 7)
     state_files.store(monkeypatch, tmp_path, keeper_status.FILE, status)

@@ -2,24 +2,22 @@
 
 from __future__ import annotations
 
-import json
 import types
 
 import charm_context
 import pytest
 from ops import testing
 
+from backup import keeper_files
 from cluster.model.actions import ACTIONS
 from cluster.model.generation import Generation, Source
 from cluster.model.mode import Mode, Operation, Stage
-from cluster.model.role_record import RoleRecord
 from cluster.model.upgrade_record import Upgrade
 from cluster.model.view import Alarm
 from commands import etcd_admin
 from commands.framework import registry
 from hook.context.local_state import LocalState
 from hook.lifecycle.admin_command import AdminConfig
-from keeper import mode_file
 from relations.peer.relation import Peers
 from support import fake_host
 
@@ -72,8 +70,7 @@ def test_preview_runs_where_the_action_does_not():
 
 def test_etcd_admin_is_guarded(monkeypatch, capsys):
     monkeypatch.setattr(AdminConfig, "read", lambda: AdminConfig((), member="my-etcd-0"))
-    content = mode_file.Content(Mode(Stage.TAKEOVER), RoleRecord())
-    monkeypatch.setattr(mode_file, "read", lambda: content)
+    keeper_files.update(keeper_files.INPUTS, mode=Mode(Stage.TAKEOVER))
     assert etcd_admin.main(["defrag"]) == 1
     assert "during a takeover" in capsys.readouterr().err
 
@@ -140,14 +137,3 @@ def test_etcd_admin_shows_the_warning():
         "restore", fake_host.create(mode=mode, in_action=False, say=shown.append), {}
     )
     assert "aborts an upgrade" in shown[0]
-
-
-def test_mode_file_suits_this_keeper_and_the_released_one(monkeypatch, tmp_path):
-    path, config = tmp_path / mode_file.FILE.path.name, tmp_path / "keeper.json"
-    monkeypatch.setattr(mode_file.FILE, "path", path)
-    mode = Mode(operations=tuple(Operation))
-    mode_file.write(mode, RoleRecord())
-    assert mode_file.read(config).mode == mode
-    assert json.loads(path.read_text())["mode"]["operations"] == []
-    path.write_text('{"mode": {"operations": ["restore"], "stage": "own-cluster"}, "record": {}}')
-    assert mode_file.read(config).mode == Mode(operations=(Operation.RESTORE,))

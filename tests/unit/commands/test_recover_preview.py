@@ -4,19 +4,19 @@ from __future__ import annotations
 
 import pytest
 
+from backup import keeper_files
+from backup.keeper_files import KnownPeers
 from cluster.model import generation
 from cluster.model.generation import Generation, InitialMember
 from cluster.model.view import DiskFacts, Service, Unit
 from commands.recovery import recover_preview
 from etcd.server import service
 from hook.backups import fencing
-from keeper.fencing import KNOWN_PEERS_FILE, KnownPeers
-from support import fake_unit, state_files
+from support import fake_unit
 
 
 def test_new_leader_lists_members_from_databags(tmp_path, monkeypatch):
     """The unit never read etcd's member list, but a majority of the members may still run."""
-    state_files.redirect(monkeypatch, tmp_path, KNOWN_PEERS_FILE)
     monkeypatch.setattr(
         fencing, "query_generations", lambda _, urls: {"https://b:2380": None, "": urls}
     )
@@ -39,7 +39,7 @@ def test_new_leader_lists_members_from_databags(tmp_path, monkeypatch):
 
 def test_advice_never_switches_off_the_chosen_unit(tmp_path, monkeypatch):
     members = {"https://b:2380": "etcd/1", "https://c:2380": "etcd/2"}
-    state_files.store(monkeypatch, tmp_path, KNOWN_PEERS_FILE, KnownPeers("/", "/", members, {}))
+    keeper_files.update(keeper_files.INPUTS, peers=KnownPeers("/", "/", members, {}))
     monkeypatch.setattr(fencing, "query_generations", lambda *_: {})
     node = fake_unit.create(tmp_path, fake_unit.Peers(published=Unit("etcd/0")))
     states, advice = recover_preview.check_other_members(node, "etcd/1")

@@ -16,7 +16,6 @@ from cluster.maintenance.model import Contents, MaintenanceReport, Prefix
 from cluster.model import generation, upgrade_record, view
 from commands.diagnostics import redaction, report, report_sections
 from keeper.maintenance import store
-from support import state_files
 
 PREFIX = "2026-01-02T03:04:05+00:00 etcd[9]: "
 
@@ -105,8 +104,8 @@ def test_report_removes_secrets_from_every_file(no_unit_sections, monkeypatch, t
     remote = RemoteSettings(
         "[s]\ntype = s3\nenv_auth = false\nsecret_access_key = PLANTED-1\n", "s:b"
     )
-    state_files.store(monkeypatch, tmp_path, keeper_files.KEYS, keys)
-    state_files.store(monkeypatch, tmp_path, keeper_files.REMOTE, remote)
+    keeper_files.update(keeper_files.SECRETS, keys=keys)
+    keeper_files.update(keeper_files.SECRETS, remote=remote)
     leaks = (
         f"false PLANTED-1 {keys.keys[0].value} http://user:PLANTED@proxy https://s/o?sig=PLANTED\n"
         "-----BEGIN EC PRIVATE KEY-----\nPLANTED\n-----END EC PRIVATE KEY-----"

@@ -12,11 +12,8 @@ from ops import testing
 
 from backup import keeper_files
 from backup.catalog import signing
-from backup.standby import credentials
-from cluster.model.mode import Mode
-from hook.lifecycle import admin_command, migration
-from keeper import mode_file
-from keeper.maintenance import store
+from hook.lifecycle import migration
+from machine import processes
 from machine.codec import Codec
 from machine.state_file import StateFile
 from support import state_files
@@ -83,9 +80,9 @@ def run_hook(state: testing.State, act: Any) -> tuple[Any, testing.State]:
         return act(manager.charm), manager.run()
 
 
-def migrate_mode(monkeypatch: pytest.MonkeyPatch, folder: pathlib.Path) -> Mode:
-    """Return the mode that `upgrade-charm` derives from the files in `folder`."""
-    sources = keeper_files.CONFIG, credentials.FILE, store.INSTRUCTIONS, admin_command.CONFIG_FILE
-    state_files.redirect(monkeypatch, folder, mode_file.FILE, *sources)
-    migration.write_mode_file()
-    return mode_file.read(folder / "keeper.json").mode
+def migrate(monkeypatch: pytest.MonkeyPatch, folder: pathlib.Path) -> keeper_files.Inputs:
+    """Return the inputs that `upgrade-charm` derives from the files in `folder`."""
+    state_files.redirect(monkeypatch, folder, keeper_files.INPUTS, keeper_files.SECRETS)
+    monkeypatch.setattr(processes, "run_tool", lambda _: None)
+    migration.merge_keeper_files()
+    return keeper_files.INPUTS.load()

@@ -13,6 +13,7 @@ import types
 import msgspec
 from ops import testing
 
+from backup import keeper_files
 from backup.standby import credentials, updates
 from backup.standby import status as standby_status
 from backup.standby.documents import Documents
@@ -26,8 +27,7 @@ from unit.formats.stored_samples import (
     assert_kept,
     keys_beside,
     load,
-    migrate_mode,
-    rewrite,
+    migrate,
     run_hook,
     samples,
 )
@@ -42,14 +42,14 @@ def test_stored_standby_status_is_read_back(path):
 
 @samples("standby-primary.json")
 def test_stored_primary_is_read_back(path):
-    primary = credentials.FILE.at(path).load()
-    assert_kept(path.read_text(), rewrite(credentials.FILE, path))
+    primary = credentials.parse(path.read_text())
+    assert_kept(path.read_text(), primary.to_json())
     assert primary.keys == keys_beside(path)
 
 
 @samples("standby-primary.json")
-def test_standby_without_role_record_keeps_its_primary(path, monkeypatch):
-    monkeypatch.setattr(credentials.FILE, "path", path)
+def test_standby_without_role_record_keeps_its_primary(path):
+    keeper_files.update(keeper_files.SECRETS, primary=path.read_text())
     state = testing.State(relations=[testing.PeerRelation("cluster")])
     folder, _ = run_hook(state, lambda c: export.followed_folder(Peers(c)))
     assert folder == load(path)["folder"]
@@ -60,7 +60,7 @@ def test_standby_without_mode_file_keeps_its_role(path, tmp_path, monkeypatch):
     shutil.copy(path, tmp_path / "standby.json")
     config = load(path.with_name("keeper.json")) | {"takeover": False}
     (tmp_path / "keeper.json").write_text(json.dumps(config))
-    assert migrate_mode(monkeypatch, tmp_path).stage is Stage.STANDBY
+    assert migrate(monkeypatch, tmp_path).mode.stage is Stage.STANDBY
 
 
 @samples("standby")

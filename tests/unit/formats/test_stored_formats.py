@@ -3,7 +3,7 @@
 `write_samples.py` made the samples with the code of those commits. Most tests decode a sample,
 encode it again and compare. Today's code may add keys, but must keep every stored key and value.
 `test_takeover_formats.py`, `test_standby_formats.py` and `test_monitoring_formats.py` read the
-samples of those features.
+samples of those features, and `test_keeper_migration.py` converts those of the keeper's inputs.
 
 If a test fails after a field was renamed, give the codec the old key in `names=`.
 """
@@ -19,14 +19,13 @@ import time
 import types
 from typing import Any
 
-import msgspec
 import ops
 import pytest
 from cryptography import fernet
 from msgspec import structs
 from ops import testing
 
-from backup import archiver_status, keeper_files, keeper_status
+from backup import archiver_status, keeper_status
 from backup.catalog import manifest, owner, pins, signing
 from backup.pitr import archive, index, journal
 from cluster.access.model import Refusal, Rejection
@@ -52,7 +51,6 @@ from hook.context import (
 from hook.lifecycle import admin_command, machine_owner
 from hook.reconcile import fast_path, load_balancer
 from hook.standby import export
-from keeper import fencing, mode_file
 from keeper.maintenance import store as maintenance_store
 from machine import files
 from relations import certificates, db
@@ -62,13 +60,12 @@ from relations.haproxy import Haproxy
 from relations.peer import goal_state, schema
 from relations.peer.relation import BUNDLED, PACKAGE, Peers
 from support import state_files
-from tls import ca, certificate, csr, deadline, issued, revocation, store
+from tls import ca, certificate, csr, issued, revocation, store
 from unit.formats.stored_samples import (
     SAMPLES,
     assert_kept,
     keys_beside,
     load,
-    migrate_mode,
     recode,
     rewrite,
     run_hook,
@@ -92,13 +89,9 @@ def test_comparison_detects_a_loss(written):
 
 READERS = {
     "archive.json": lambda path: archiver_status.FILE.at(path).load(),
-    "backup-keys.json": lambda path: keeper_files.KEYS.at(path).load(),
-    "fence.json": lambda path: fencing.KNOWN_PEERS_FILE.at(path).load(),
     "heartbeat.json": lambda path: owner.Heartbeat.from_json(path.read_text(), 0.0),
-    "keeper.json": lambda path: keeper_files.CONFIG.at(path).load(),
     "owner.json": lambda path: owner.FolderOwner.from_json(path.read_text()),
     "pin.json": lambda path: pins.BackupPin.from_json(path.read_text()),
-    "remote.json": lambda path: keeper_files.REMOTE.at(path).load(),
     "status.json": lambda path: keeper_status.FILE.at(path).load(),
 }
 
@@ -190,20 +183,6 @@ def test_stored_archive_index_and_journal_are_read_back(path):
         assert [(each.name, each.size) for each in found] == [(name, 321)]
 
 
-@samples("mode.json")
-def test_stored_mode_file_is_read_back(path):
-    stored = load(path)
-    operations = {*stored["mode"]["operations"], *stored.pop("operations", ())}
-    stored["mode"]["operations"] = sorted(operations)
-    assert_kept(stored, msgspec.to_builtins(mode_file.read(path.with_name("keeper.json"))))
-
-
-@samples("deadlines.json")
-def test_stored_deadlines_are_read_back(path, tmp_path):
-    deadline.FILE.inside(tmp_path).write(deadline.FILE.at(path).load())
-    assert_kept(load(path), load(tmp_path / path.name))
-
-
 @samples("facts.json")
 def test_stored_certificate_facts_are_read_back(path, tmp_path):
     cert, bundle = (path.with_name(name).read_bytes() for name in ("cert.pem", "ca.pem"))
@@ -259,19 +238,12 @@ def test_stored_progress_report_is_read_back(path):
     assert_kept(path.read_text(), rewrite(progress_file.FILE, path))
 
 
-@samples("maintenance-instructions.json", "maintenance-report.json", "revisions.json")
+@samples("maintenance-report.json", "revisions.json")
 def test_stored_maintenance_file_is_read_back(path, tmp_path):
     kind = path.stem.removeprefix("maintenance-").replace("revisions", "timeline")
     file = getattr(maintenance_store, kind.upper())
     file.at(tmp_path / path.name).write(file.at(path).load())
     assert_kept(load(path), load(tmp_path / path.name))
-
-
-@samples("maintenance-instructions.json")
-def test_stored_pause_is_read_back(path, tmp_path, monkeypatch):
-    shutil.copy(path, tmp_path / "maintenance.json")
-    shutil.copy(path.with_name("keeper.json"), tmp_path)
-    assert migrate_mode(monkeypatch, tmp_path).paused is load(path).get("paused", False)
 
 
 @samples("fault.json")

@@ -16,7 +16,7 @@ from hook.certificates import old_ca
 from relations.peer import schema
 from relations.peer.relation import Peers
 from tls.old_credentials import CLIENT, PEER, SERVER
-from unit.formats.stored_samples import SAMPLES, load, migrate_mode, run_hook, samples
+from unit.formats.stored_samples import SAMPLES, load, migrate, run_hook, samples
 
 ENDPOINTS = ("https://192.0.2.21:2379", "https://[2001:db8::22]:2379")
 
@@ -63,7 +63,7 @@ def read_stage(folder: pathlib.Path, monkeypatch, *, old_members: bool) -> Stage
     config = load(SAMPLES / "d2d8de25/keeper.json") | {"takeover": old_members}
     (folder / "keeper.json").write_text(json.dumps(config))
     shutil.copy(SAMPLES / "d2d8de25/admin.json", folder)
-    return migrate_mode(monkeypatch, folder).stage
+    return migrate(monkeypatch, folder).mode.stage
 
 
 def test_stored_files_show_a_running_takeover(tmp_path, monkeypatch):

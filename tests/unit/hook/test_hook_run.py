@@ -26,7 +26,7 @@ from hook.certificates.old_ca import OldCa
 from hook.lifecycle.admin_command import AdminConfig
 from hook.reconcile.driver import Reconciler
 from relations.peer import databags, goal_state
-from support import fake_unit
+from support import fake_unit, keeper_config
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -87,11 +87,8 @@ def test_leadership_is_kept_while_remote_is_slow(wait, leader, monkeypatch):
 
 @pytest.mark.parametrize("bootstrapped", [False, True])
 @pytest.mark.parametrize("served", [False, True])
-def test_cos_waits_for_cluster_and_keeper(leader, monkeypatch, tmp_path, bootstrapped, served):
-    config = tmp_path / "keeper.json"
-    monkeypatch.setattr(keeper_files.CONFIG, "path", config)
-    if served:
-        config.touch()
+def test_cos_waits_for_cluster_and_keeper(leader, monkeypatch, bootstrapped, served):
+    keeper_files.INPUTS.write(keeper_config.inputs(keeper_config.build() if served else None))
     published = []
     cos = types.SimpleNamespace(related=True, publish=lambda *_, served: published.append(served))
     monkeypatch.setattr(leader, "cos", cos)

@@ -11,6 +11,7 @@ import pytest
 import status_reasons
 import yaml
 
+from backup import keeper_files
 from cluster.analysis import conflicts
 from cluster.maintenance import messages
 from cluster.maintenance.model import (
@@ -173,9 +174,6 @@ def test_cluster_operations_pause_maintenance(changes, hold):
 
 def test_stored_files_stay_readable(tmp_path):
     path = tmp_path / "file"
-    path.write_text('{"hold": "upgrade", "options": {"window": "Sat", "keep_seconds": 60.0}}')
-    options = Options(window="Sat", keep_seconds=60.0)
-    assert store.INSTRUCTIONS.at(path).read() == store.Instructions(options, Hold.UPGRADE)
     path.write_text(
         '{"state": "full", "full": true, "recoveries": [1.5], '
         '"contents": {"prefixes": [{"name": "/a/", "size": 2}], "history": false}}'
@@ -188,11 +186,12 @@ def test_stored_files_stay_readable(tmp_path):
     assert store.TIMELINE.at(path).read().revision_before(8) == 4
 
 
-@pytest.mark.parametrize("text", ["", "{}", '{"options": {"keep_seconds": "x"}}'])
+@pytest.mark.parametrize("text", ["", "{}", '{"mode": {}, "maintenance": {"keep_seconds": "x"}}'])
 def test_invalid_instructions_stop_maintenance(tmp_path, text):
     """Defaults would discard the history that the operator has chosen to keep."""
     (tmp_path / "file").write_text(text)
-    assert store.INSTRUCTIONS.at(tmp_path / "file").read() is None
+    options = keeper_files.INPUTS.at(tmp_path / "file").read().maintenance
+    assert not (options.auto_defrag or options.recover_nospace)
 
 
 def parse_options(changes: dict[str, object]) -> Options:

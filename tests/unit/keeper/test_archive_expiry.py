@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import time
 
 import pytest
@@ -16,9 +17,7 @@ from backup.standby import updates
 from backup.standby.credentials import Primary
 from backup.standby.documents import Documents
 from backup.standby.tracker import SegmentTracker
-from cluster.model.mode import Mode
 from cluster.model.role_record import Order, Promotion, RoleRecord
-from keeper import mode_file
 from keeper.archiver.recorder import RecordingUploader
 from keeper.backups.retention import ArchivePruner
 from keeper.standby.primary import PrimaryLink
@@ -60,7 +59,6 @@ def bucket(request, monkeypatch, tmp_path) -> Bucket:
         monkeypatch.setattr(time, clock, lambda: made.now)
     monkeypatch.setattr(keeper_files.Config, "root", lambda _: made)
     monkeypatch.setattr(keeper_files.Config, "signing_keys", lambda _: KEYS)
-    monkeypatch.setattr(mode_file.FILE, "path", tmp_path / mode_file.FILE.path.name)
     monkeypatch.setattr(keeper_status.FILE, "path", tmp_path / "status.json")
     return made
 
@@ -68,8 +66,8 @@ def bucket(request, monkeypatch, tmp_path) -> Bucket:
 @pytest.fixture
 def config(tmp_path):
     made = keeper_config.build(folder=tmp_path, export_fingerprint="export", is_leader=True)
-    (tmp_path / "keeper.json").write_text(made.to_json())
-    return tmp_path / "keeper.json"
+    keeper_config.write_secrets(tmp_path)
+    return made
 
 
 def assert_kept(bucket: Bucket, run_keeper, is_there) -> None:
@@ -84,27 +82,29 @@ def assert_kept(bucket: Bucket, run_keeper, is_there) -> None:
 def test_order_outlives_the_rule(bucket, config):
     order, documents = Order("standby", "far", 1.0), Documents(bucket, "primary", KEYS)
     documents.write_promotion(order)
-    mode_file.write(Mode(), RoleRecord("primary", Promotion(order, required=True)))
-    assert_kept(
-        bucket, UpdatePublisher(config).publish, lambda: documents.read_promotion() == order
-    )
+    role = RoleRecord("primary", Promotion(order, required=True))
+    publish = functools.partial(UpdatePublisher().publish, keeper_config.inputs(config, role=role))
+    assert_kept(bucket, publish, lambda: documents.read_promotion() == order)
 
 
-def test_update_outlives_the_rule(bucket, config):
+def test_update_outlives_the_rule(bucket, config, tmp_path):
     update = updates.Update(1, "export", KEYS, 10.0, "", (), b"")
-    keeper_files.STANDBY_UPDATE.beside(config).path.write_bytes(update.to_bytes())
+    keeper_config.write_secrets(tmp_path, standby_update=update.to_bytes())
+    publish = functools.partial(UpdatePublisher().publish, keeper_config.inputs(config))
     folder = bucket.child("here")
-    assert_kept(bucket, UpdatePublisher(config).publish, lambda: updates.download(folder, KEYS))
+    assert_kept(bucket, publish, lambda: updates.download(folder, KEYS))
 
 
 def test_notice_outlives_the_rule(bucket, config):
-    link = PrimaryLink(list, config, list)
-    assert_kept(bucket, link.check, Documents(bucket, "here", KEYS).read_notice)
+    check = functools.partial(
+        PrimaryLink(list, stop_etcd=list).check, keeper_config.inputs(config)
+    )
+    assert_kept(bucket, check, Documents(bucket, "here", KEYS).read_notice)
 
 
 @pytest.mark.parametrize("retention", [7, 90])
 def test_archive_stays_usable_while_its_segments_expire(bucket, config, tmp_path, retention):
-    settings = replace(keeper_files.CONFIG.at(config).load(), archive_retention=retention * DAY)
+    settings = replace(config, archive_retention=retention * DAY)
     recorded, pruner = archive.Archive(bucket, "here"), ArchivePruner(tmp_path / "uploads")
     uploader = RecordingUploader(recorded.remote, tmp_path / "uploads", KEYS)
     tracker, primary = SegmentTracker(), Primary("here", KEYS, 10.0, "export")

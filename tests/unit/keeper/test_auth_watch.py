@@ -32,21 +32,19 @@ def leader(tmp_path, monkeypatch):
     """A leader whose keeper triggers a hook that runs at once."""
     etcd = Etcd()
     monkeypatch.setattr(worker, "cluster_from_config", lambda _: etcd)
-    state_files.redirect(
-        monkeypatch, tmp_path, keeper_files.AUTH_CHANGED, keeper_files.AUTH_RECORDED
-    )
-    (config := tmp_path / "keeper.json").write_text(keeper_config.build(is_leader=True).to_json())
+    state_files.redirect(monkeypatch, tmp_path, keeper_files.AUTH_CHANGED)
+    keeper_files.INPUTS.write(keeper_config.inputs(keeper_config.build(is_leader=True)))
     seen = types.SimpleNamespace(etcd=types.SimpleNamespace(members=()))
     node = fake_unit.create(tmp_path, fake_unit.Peers(leader=True), online=etcd, seen=seen)
-    watch = auth_watch.AuthWatch(lambda: record_auth(node), config)
+    watch = auth_watch.AuthWatch(lambda: record_auth(node))
     return types.SimpleNamespace(etcd=etcd, node=node, watch=watch)
 
 
 def test_enabling_auth_is_recorded_after_one_poll(leader):
-    leader.watch.poll()
+    leader.watch.poll(keeper_files.INPUTS.read())
     assert leader.node.peers.state() == {}
     leader.etcd.enabled = True
-    leader.watch.poll()
+    leader.watch.poll(keeper_files.INPUTS.read())
     assert leader.node.peers.state() == {"authentication": "on"}
     assert not keeper_files.AUTH_CHANGED.exists()
 
@@ -56,19 +54,19 @@ def test_polling_slows_down_while_auth_is_enabled(leader):
     record_auth(leader.node)
     before = leader.etcd.polls
     for _ in range(5):
-        leader.watch.poll()
+        leader.watch.poll(keeper_files.INPUTS.read())
     assert leader.etcd.polls == before + 1
 
 
 def test_enabling_auth_right_after_restore_is_recorded(leader):
     leader.etcd.enabled = True
     record_auth(leader.node)
-    leader.watch.poll()
+    leader.watch.poll(keeper_files.INPUTS.read())
     leader.etcd.enabled = False
     record_auth(leader.node)  # the hook that confirms a restore without authentication
     assert leader.node.peers.state() == {}
     leader.etcd.enabled = True
-    leader.watch.poll()
+    leader.watch.poll(keeper_files.INPUTS.read())
     assert leader.node.peers.state() == {"authentication": "on"}
 
 

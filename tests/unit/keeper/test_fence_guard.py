@@ -17,6 +17,8 @@ from typing import TYPE_CHECKING
 import pytest
 
 import errors
+from backup import keeper_files
+from backup.keeper_files import KnownPeers
 from cluster.model import generation, rotation_record, view
 from cluster.model.generation import Generation, InitialMember
 from cluster.model.view import Fenced, Member
@@ -26,7 +28,7 @@ from etcd.datadir.stamp import FenceRecord, Stamp
 from hook.backups import fencing
 from keeper import fencing as keeper_fencing
 from keeper import systemd_unit
-from keeper.fencing import KNOWN_PEERS_FILE, FenceGuard, KnownPeers
+from keeper.fencing import FenceGuard
 from support import keeper_config
 from support.any_record import replace
 from tls import ca, generation_uri, store
@@ -193,21 +195,13 @@ class Unit:
         self.root = DataRoot(at / "data", owner=None)
         self.root.create_current(Stamp(TOKEN, 7, None, "etcd-0"))
         self.runs, self.triggered, self.removed = True, 0, False
-        self.known, self.config = at / "fence.json", at / "keeper.json"
+        self.config = keeper_config.build(local="https://127.0.0.1:1", generation=7, token=TOKEN)
         self.write_peers()
-        self.config.write_text(
-            keeper_config.build(local="https://127.0.0.1:1", generation=7, token=TOKEN).to_json()
-        )
         own = certificate(at / "own")
-        self.guard = FenceGuard(
-            self.trigger_hook,
-            self.remove,
-            self.known,
-            self.config,
-            own,
-            lambda: self.runs,
-            self.stop,
-        )
+        self.guard = FenceGuard(self.trigger_hook, self.remove, own, lambda: self.runs, self.stop)
+
+    def check(self) -> float:
+        return self.guard.check(keeper_files.INPUTS.read())
 
     def remove(self) -> None:
         assert not self.runs, "etcd must stop before the keeper does"
@@ -216,7 +210,7 @@ class Unit:
     def write_peers(self, *urls: str, former: tuple[str, ...] = ()) -> None:
         members, old = dict.fromkeys(urls, "etcd/1"), dict.fromkeys(former, "etcd/2")
         written = KnownPeers(str(self.home), str(self.root.path), members, old)
-        self.known.write_text(written.to_json())
+        keeper_config.write(keeper_files.INPUTS.path, self.config, peers=written)
 
     def trigger_hook(self) -> None:
         self.triggered += 1
@@ -234,7 +228,7 @@ def unit(tmp_path: pathlib.Path) -> Unit:
 def test_newer_generation_stops_etcd(unit, peers, tmp_path):
     later = serving(peers, tmp_path, 8, LATER)
     unit.write_peers("https://127.0.0.1:1", former=(later.url,))
-    assert unit.guard.check() == keeper_fencing.DEGRADED_INTERVAL
+    assert unit.check() == keeper_fencing.DEGRADED_INTERVAL
     assert not unit.runs
     assert unit.triggered == 1
     found = unit.root.read_fence()
@@ -242,7 +236,7 @@ def test_newer_generation_stops_etcd(unit, peers, tmp_path):
     assert (found.number, found.where) == (8, later.url)
     assert unit.root.inspect_disk().fenced == Fenced(0, "")  # etcd never ran on this data
     asked = later.asked
-    unit.guard.check()
+    unit.check()
     assert later.asked == asked, "no peer is probed while etcd is stopped"
 
 
@@ -251,7 +245,7 @@ def test_newer_generation_stops_etcd(unit, peers, tmp_path):
 )
 def test_etcd_runs_without_newer_generation(unit, peers, tmp_path, number, token):
     unit.write_peers(serving(peers, tmp_path, number, token).url)
-    assert unit.guard.check() == keeper_fencing.DEGRADED_INTERVAL
+    assert unit.check() == keeper_fencing.DEGRADED_INTERVAL
     assert unit.runs
     assert unit.root.read_fence() is None
 
@@ -260,10 +254,10 @@ def test_rolled_back_data_is_not_fenced(unit, peers, tmp_path):
     rolled_back = GenerationId.of(9, TOKEN)
     certificate(tmp_path / "own", rolled_back.uri)
     unit.write_peers(serving(peers, tmp_path, 8, LATER).url)
-    unit.guard.check()
+    unit.check()
     assert unit.runs
     unit.write_peers(serving(peers, tmp_path, 10, LATER).url)
-    unit.guard.check()
+    unit.check()
     assert not unit.runs
 
 
@@ -274,12 +268,12 @@ def test_no_peer_is_probed_while_cluster_is_connected(unit, peers, tmp_path, mon
     monkeypatch.setattr(
         keeper_fencing.peer_links.https, "get", lambda *_: f"# TYPE x gauge\n{line} 1\n"
     )
-    assert unit.guard.check() == keeper_fencing.NORMAL_INTERVAL
+    assert unit.check() == keeper_fencing.NORMAL_INTERVAL
     assert later.asked == 0
     monkeypatch.setattr(
         keeper_fencing.peer_links.https, "get", lambda *_: f"# TYPE x gauge\n{line} 0\n"
     )
-    unit.guard.check()
+    unit.check()
     assert not unit.runs
 
 
@@ -293,7 +287,7 @@ def test_newly_installed_data_is_not_fenced(unit, peers, tmp_path, monkeypatch):
         return ask(*arguments)
 
     monkeypatch.setattr(generation_uri, "probe_peers", swap)
-    unit.guard.check()
+    unit.check()
     assert unit.runs
     assert unit.root.read_fence() is None
 
@@ -309,7 +303,7 @@ def test_data_being_replaced_is_not_fenced(unit, peers, tmp_path, monkeypatch):
 
     monkeypatch.setattr(DataRoot, "fence", fence_late)
     unit.guard._stop_etcd = lambda: stopped.append(True)
-    unit.guard.check()
+    unit.check()
     assert not stopped
 
 
@@ -317,11 +311,11 @@ def test_removed_unit_stops_etcd_and_keeper(unit, monkeypatch):
     now = 100.0
     monkeypatch.setattr(time, "monotonic", lambda: now)
     unit.home.rmdir()
-    assert unit.guard.check() == keeper_fencing.REMOVAL_GRACE
+    assert unit.check() == keeper_fencing.REMOVAL_GRACE
     assert unit.runs
     now += keeper_fencing.REMOVAL_GRACE
     assert not unit.removed
-    unit.guard.check()
+    unit.check()
     assert unit.removed
     assert not unit.runs
     found = unit.root.read_fence()
@@ -333,12 +327,12 @@ def test_briefly_missing_unit_directory_does_not_stop_etcd(unit, monkeypatch):
     now = 100.0
     monkeypatch.setattr(time, "monotonic", lambda: now)
     unit.home.rmdir()
-    unit.guard.check()
+    unit.check()
     unit.home.mkdir()
-    unit.guard.check()
+    unit.check()
     unit.home.rmdir()
     now += keeper_fencing.REMOVAL_GRACE
-    unit.guard.check()
+    unit.check()
     assert unit.runs
     assert unit.root.read_fence() is None
 
@@ -356,7 +350,7 @@ def test_unreadable_directory_does_not_count_as_unit_removal(unit, monkeypatch):
     monkeypatch.setattr(keeper_fencing, "REMOVAL_GRACE", 0.0)
     for _ in range(2):
         with pytest.raises(OSError, match="Input/output error"):
-            unit.guard.check()
+            unit.check()
     assert unit.runs
 
 
@@ -368,16 +362,16 @@ def test_etcd_stops_even_if_fence_file_cannot_be_written(unit, peers, tmp_path, 
     monkeypatch.setattr(DataRoot, "fence", refuse)
     unit.guard._stop_etcd = lambda: stopped.append(True)
     unit.write_peers(serving(peers, tmp_path, 8, LATER).url)
-    unit.guard.check()
+    unit.check()
     assert stopped
 
 
 @pytest.mark.parametrize("text", ["", "{", "[]", '{"home": 1}'])
 def test_unconfigured_guard_does_nothing(unit, text):
-    unit.known.write_text(text)
-    assert unit.guard.check() == keeper_fencing.NORMAL_INTERVAL
-    unit.known.unlink()
-    assert unit.guard.check() == keeper_fencing.NORMAL_INTERVAL
+    keeper_files.INPUTS.path.write_text(text)
+    assert unit.check() == keeper_fencing.NORMAL_INTERVAL
+    keeper_files.INPUTS.path.unlink()
+    assert unit.check() == keeper_fencing.NORMAL_INTERVAL
     assert unit.runs
 
 
@@ -445,36 +439,40 @@ class Node:
 
 
 def test_former_members_are_remembered(tmp_path, monkeypatch):
-    monkeypatch.setattr(KNOWN_PEERS_FILE, "path", tmp_path / "fence.json")
     node = Node(tmp_path)
     node.sees(("etcd-0", "https://a:2380"), ("etcd-1", "https://b:2380"), ("", "https://d:2380"))
-    assert fencing.write_fence_config(node)
-    assert not fencing.write_fence_config(node)
-    known = KNOWN_PEERS_FILE.read()
+    fencing.write_fence_config(node)
+    known = keeper_files.INPUTS.read().peers
     assert known is not None
     assert known.members == {"https://b:2380": "etcd/1", "https://d:2380": "a new member"}
     assert known.former == {"https://c:2380": "etcd/2"}
     node.sees(("etcd-0", "https://a:2380"))
     fencing.write_fence_config(node)
     node.members = None  # without quorum, the last member list stays
-    assert not fencing.write_fence_config(node)
-    known = KNOWN_PEERS_FILE.read()
+    fencing.write_fence_config(node)
+    known = keeper_files.INPUTS.read().peers
     assert known is not None
     assert not known.members
     assert set(known.peers) == {"https://b:2380", "https://c:2380", "https://d:2380"}
 
 
+def test_unprintable_peer_url_leaves_the_inputs_readable(tmp_path):
+    node = Node(tmp_path)
+    node.sees(("etcd-0", "https://a:2380"), ("", "https://\u200b:2380"), ("", "https://d:2380"))
+    fencing.write_fence_config(node)
+    assert list(keeper_files.INPUTS.load().peers.members) == ["https://d:2380"]
+
+
 def test_read_error_keeps_former_members(tmp_path, monkeypatch):
     """Former members may still run, and a restored cluster accepts clients only after all stop."""
-    monkeypatch.setattr(KNOWN_PEERS_FILE, "path", tmp_path / "fence.json")
     before = KnownPeers("/home", "/root", {}, {"https://z:2380": "etcd/9"})
-    KNOWN_PEERS_FILE.path.write_text(before.to_json())
+    keeper_files.update(keeper_files.INPUTS, peers=before)
     read = pathlib.Path.read_bytes
 
     def stumbles(
         path: pathlib.Path,
     ) -> bytes:
-        if path == KNOWN_PEERS_FILE.path:
+        if path == keeper_files.INPUTS.path:
             raise OSError(errno.EIO, os.strerror(errno.EIO), str(path))
         return read(path)
 
@@ -483,28 +481,26 @@ def test_read_error_keeps_former_members(tmp_path, monkeypatch):
         with contextlib.suppress(errors.UnreadableError):
             assert poll(Node(tmp_path)) is None, "a read error must not count as an empty list"
     monkeypatch.setattr(pathlib.Path, "read_bytes", read)
-    assert KNOWN_PEERS_FILE.read() == before
+    assert keeper_files.INPUTS.read().peers == before
 
 
 def test_newest_former_members_are_kept(tmp_path, monkeypatch):
-    monkeypatch.setattr(KNOWN_PEERS_FILE, "path", tmp_path / "fence.json")
     node = Node(tmp_path)
     node.sees(("etcd-0", "https://a:2380"))
     for number in range(1, 60):
         node.others = (view.Unit(f"etcd/{number}", peer_url=f"https://n{number}:2380"),)
         fencing.write_fence_config(node)
-    known = KNOWN_PEERS_FILE.read()
+    known = keeper_files.INPUTS.read().peers
     assert known is not None
     assert "https://n59:2380" in known.former
     assert len(known.former) <= 24
 
 
 def test_old_member_is_reported_until_it_stops(tmp_path, peers, monkeypatch):
-    monkeypatch.setattr(KNOWN_PEERS_FILE, "path", tmp_path / "fence.json")
     old, new = serving(peers, tmp_path, 7, TOKEN), serving(peers, tmp_path, 8, LATER)
     unknown = serving(peers, tmp_path, 0, "")
     known = KnownPeers("/home", "/root", {}, dict.fromkeys([old.url, new.url, unknown.url], "o/1"))
-    KNOWN_PEERS_FILE.path.write_text(known.to_json())
+    keeper_files.update(keeper_files.INPUTS, peers=known)
     node = Node(tmp_path)
     node.certificates = store.Store(tmp_path / "own", owner=None)
     certificate(tmp_path / "own")
@@ -519,9 +515,8 @@ def test_old_member_is_reported_until_it_stops(tmp_path, peers, monkeypatch):
 
 
 def test_probe_without_certificate_finds_no_member(tmp_path, monkeypatch):
-    monkeypatch.setattr(KNOWN_PEERS_FILE, "path", tmp_path / "fence.json")
     known = KnownPeers("/home", "/root", {"https://127.0.0.1:1": "o/1"}, {})
-    KNOWN_PEERS_FILE.path.write_text(known.to_json())
+    keeper_files.update(keeper_files.INPUTS, peers=known)
     node = Node(tmp_path)
     node.certificates = store.Store(tmp_path / "none", owner=None)
     assert fencing.old_members_still_serving(node) == ()
@@ -561,6 +556,6 @@ def test_unusual_member_name_is_accepted(tmp_path):
         KnownPeers("/home", "/root", peers, {}),
         KnownPeers("/home", "/root", {}, peers),
     ):
-        (tmp_path / "fence.json").write_text(known.to_json())
-        read = KNOWN_PEERS_FILE.at(tmp_path / "fence.json").read()
+        keeper_files.update(keeper_files.INPUTS, peers=known)
+        read = keeper_files.INPUTS.read().peers
         assert read and read.peers.keys() == peers.keys()

@@ -77,13 +77,12 @@ def test_unreadable_status_is_empty(tmp_path, text):
 def test_unresponsive_keeper_is_not_reported_as_off(
     tmp_path, monkeypatch, role, interval, later, reported
 ):
-    monkeypatch.setattr(keeper_files.CONFIG, "path", tmp_path / "keeper.json")
     monkeypatch.setattr(keeper_status.FILE, "path", tmp_path / "status.json")
-    config = keeper_config.build(interval=interval, remote="/etc/etcd/remote.json")
-    keeper_files.CONFIG.path.write_text(config.to_json())
+    config = keeper_config.build(interval=interval)
+    keeper_files.INPUTS.write(keeper_config.inputs(config))
     if role:
         keeper_status.FILE.path.write_text(keeper_files.Status(at=1.0, role=role).to_json())
-    message = keeper_files.unresponsive_message(keeper_files.CONFIG.path.stat().st_mtime + later)
+    message = keeper_files.unresponsive_message(keeper_files.INPUTS.path.stat().st_mtime + later)
     assert message.startswith("Backups are not taken") is reported
 
 
@@ -102,9 +101,9 @@ def test_summary_refers_to_the_elected_member(newest, role):
 
 def test_config_round_trips_without_secrets(tmp_path):
     config = keeper_config.build(interval=30.0, retention="last=3")
-    (tmp_path / "keeper.json").write_text(config.to_json())
-    assert keeper_files.CONFIG.at(tmp_path / "keeper.json").load() == config
-    assert keeper_files.CONFIG.at(tmp_path / "none").read() is None
+    keeper_config.write(tmp_path / "keeper.json", config)
+    assert keeper_config.read(tmp_path / "keeper.json").config == config
+    assert keeper_files.read_config() is None
 
 
 def test_unit_runs_keeper_from_charm(tmp_path):

@@ -17,8 +17,7 @@ from support import keeper_config
 class World:
     """A cluster, a clock, and a monitor that polls at the intervals it asks for."""
 
-    def __init__(self, folder, monkeypatch, *, leads: bool = False) -> None:
-        self.path = folder / "keeper.json"
+    def __init__(self, monkeypatch, *, leads: bool = False) -> None:
         self.lead(leads)
         self.now = 1000.0
         self.silent: tuple[str, ...] = ()
@@ -26,10 +25,10 @@ class World:
         self.answers = True
         self.triggered: list[float] = []
         monkeypatch.setattr(monitor, "probe_members", self.see)
-        self.watch = ClusterMonitor(self.trigger_hook, self.path, lambda: self.now)
+        self.watch = ClusterMonitor(self.trigger_hook, lambda: self.now)
 
     def lead(self, leads: bool) -> None:
-        self.path.write_text(keeper_config.build(is_leader=leads).to_json())
+        self.inputs = keeper_config.inputs(keeper_config.build(is_leader=leads))
 
     def see(self, _: keeper_files.Config) -> Reachability:
         if not self.answers:
@@ -43,12 +42,12 @@ class World:
     def run(self, seconds: float) -> None:
         until = self.now + seconds
         while self.now < until:
-            self.now += self.watch.poll()
+            self.now += self.watch.poll(self.inputs)
 
 
 @pytest.fixture
-def world(tmp_path, monkeypatch) -> World:
-    return World(tmp_path, monkeypatch)
+def world(monkeypatch) -> World:
+    return World(monkeypatch)
 
 
 @pytest.mark.slow
@@ -79,7 +78,7 @@ def test_returning_machine_triggers_another_hook(world):
 def test_restart_triggers_no_hook(world):
     world.run(60)
     world.silent = ("etcd-1",)
-    world.watch.poll()
+    world.watch.poll(world.inputs)
     world.silent = ()
     world.run(60)
     assert world.triggered == []
@@ -96,8 +95,8 @@ def test_hooks_for_flapping_member_back_off(world):
     assert len(world.triggered) < 40  # for 180 changes within an hour
 
 
-def test_leader_rechecks_within_a_minute(tmp_path, monkeypatch):
-    world = World(tmp_path, monkeypatch, leads=True)
+def test_leader_rechecks_within_a_minute(monkeypatch):
+    world = World(monkeypatch, leads=True)
     world.silent = ("etcd-1",)
     world.run(600)
     gaps = [
@@ -108,8 +107,8 @@ def test_leader_rechecks_within_a_minute(tmp_path, monkeypatch):
 
 
 @pytest.mark.slow
-def test_leader_stops_rechecking_after_one_hour(tmp_path, monkeypatch):
-    world = World(tmp_path, monkeypatch, leads=True)
+def test_leader_stops_rechecking_after_one_hour(monkeypatch):
+    world = World(monkeypatch, leads=True)
     world.silent = ("etcd-1",)
     world.run(86400)
     assert world.triggered[-1] - world.triggered[0] <= 3600
@@ -129,8 +128,8 @@ def test_new_leader_continues_rechecks(world):
     assert len(world.triggered) >= 2
 
 
-def test_returning_member_triggers_hook_during_rechecks(tmp_path, monkeypatch):
-    world = World(tmp_path, monkeypatch, leads=True)
+def test_returning_member_triggers_hook_during_rechecks(monkeypatch):
+    world = World(monkeypatch, leads=True)
     world.silent = ("etcd-1",)
     world.run(600)
     world.silent = ()

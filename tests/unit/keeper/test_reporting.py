@@ -19,7 +19,7 @@ from support.any_record import replace
 
 @pytest.fixture(autouse=True)
 def _files(tmp_path, monkeypatch):
-    declared = keeper_files.CONFIG, keeper_status.FILE, archiver_status.FILE, reporting.TASKS_FILE
+    declared = keeper_status.FILE, archiver_status.FILE, reporting.TASKS_FILE
     state_files.redirect(monkeypatch, tmp_path, *declared)
     monkeypatch.setattr(background, "_tasks", {})
     monkeypatch.setattr(background, "_MIN_FAILING_TIME", 0.0)
@@ -54,9 +54,9 @@ def test_status_of_previous_generation_is_ignored():
     archiver_status.FILE.path.write_text(
         archiver_status.ArchiverStatus(at=now, waiting_since=1.0).to_json()
     )
-    keeper_files.CONFIG.path.write_text(keeper_config.build(generation=1).to_json())
+    keeper_files.INPUTS.write(keeper_config.inputs(keeper_config.build(generation=1)))
     assert reporting.backup_problem(now)
-    keeper_files.CONFIG.path.write_text(keeper_config.build(generation=2).to_json())
+    keeper_files.INPUTS.write(keeper_config.inputs(keeper_config.build(generation=2)))
     assert reporting.backup_problem(now) == ""
     assert reporting.backup_problem(now + 600), "a keeper that is stuck must not look healthy"
 

@@ -6,6 +6,7 @@ import time
 
 import pytest
 
+from backup import keeper_files
 from etcd.faults import crashes
 from etcd.faults.crashes import Crash, JournalLine
 from etcd.server import service
@@ -93,18 +94,18 @@ def test_watch_reads_the_journal_only_after_a_restart(tmp_path, monkeypatch):
         crashes, "find", lambda since: reads.append(1) or [c for c in journal if c.at > since]
     )
     watch = crash_watch.CrashWatch(lambda: hooks.append(1))
-    watch.poll()
+    watch.poll(keeper_files.INPUTS.read())
     journal.append(Crash(now, "why"))
     service.STARTED.touch()
-    watch.poll()
-    watch.poll()
+    watch.poll(keeper_files.INPUTS.read())
+    watch.poll(keeper_files.INPUTS.read())
     assert (len(reads), len(hooks)) == (2, 1)
 
-    crash_watch.CrashWatch(lambda: hooks.append(1)).poll()
+    crash_watch.CrashWatch(lambda: hooks.append(1)).poll(keeper_files.INPUTS.read())
     journal.clear()  # A reboot may erase the journal.
-    crash_watch.CrashWatch(lambda: hooks.append(1)).poll()
+    crash_watch.CrashWatch(lambda: hooks.append(1)).poll(keeper_files.INPUTS.read())
     assert crashes.FILE.read() == (Crash(now, "why"),)
 
     monkeypatch.setattr(time, "time", lambda: now + crashes.PERIOD + 1)
-    watch.poll()
+    watch.poll(keeper_files.INPUTS.read())
     assert (crashes.FILE.read(), len(hooks)) == ((), 2)

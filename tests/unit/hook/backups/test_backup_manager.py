@@ -272,9 +272,8 @@ def test_unreadable_secret_keeps_secondary_remote(tmp_path, monkeypatch):
     told: list[object] = []
     monkeypatch.setattr(Backups, "_keeper_config", lambda _: None)
     monkeypatch.setattr(systemd_unit, "ensure", lambda *given: told.append(given[-1]))
-    monkeypatch.setattr(keeper_files.COPY, "path", tmp_path / "remote-copy.json")
     before = remote_settings.from_config("far:etcd", "[far]\ntype = sftp\n")
-    keeper_files.COPY.path.write_text(before.to_json())
+    keeper_files.update(keeper_files.SECRETS, copy=before)
     first = selection.choose(selection.OFF, "near:etcd", "")
     for path in ("far:etcd", ""):
         second = selection.choose(selection.OFF, path, "")
@@ -302,9 +301,8 @@ def test_previous_remote_is_kept_if_new_one_is_unusable(
     monkeypatch.setattr(related_remote.FILE, "path", tmp_path / "related")
     monkeypatch.setattr(Backups, "_keeper_config", lambda _: None)
     monkeypatch.setattr(systemd_unit, "ensure", lambda *given: told.append(given[2]))
-    monkeypatch.setattr(keeper_files.REMOTE, "path", tmp_path / "remote.json")
     before = remote_settings.from_config("vault:etcd", "[vault]\ntype = sftp\n")
-    keeper_files.REMOTE.path.write_text(before.to_json())
+    keeper_files.update(keeper_files.SECRETS, remote=before)
     kind = error_map.Kind.TIMEOUT if again else error_map.Kind.CREDENTIALS
 
     def check(_: object) -> None:

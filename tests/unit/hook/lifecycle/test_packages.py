@@ -350,7 +350,7 @@ def test_keeper_restarts_after_library_update(
     context, machine, tmp_path, monkeypatch, replaced, dpkg_runs, restarts
 ):
     restarted: list[str] = []
-    monkeypatch.setattr(keeper_files.CONFIG, "path", tmp_path)
+    monkeypatch.setattr(keeper_files.INPUTS, "path", tmp_path)
     monkeypatch.setattr(fast_path, "status_if_unchanged", lambda: "Healthy")
     monkeypatch.setattr(systemd, "service_pids", lambda _: [1234])
     monkeypatch.setattr(systemd, "restart_service", restarted.append)

@@ -84,7 +84,7 @@ def test_failed_step_does_not_stop_the_others(monkeypatch):
         raise OSError("no space left")
 
     done = []
-    monkeypatch.setattr(migration, "write_mode_file", fail)
+    monkeypatch.setattr(migration, "merge_keeper_files", fail)
     for name in ("record_listening_urls", "remove_hiding_units", "keep_signed_request"):
         monkeypatch.setattr(migration, name, lambda *_: done.append(True))
     migration.run(bool, str)

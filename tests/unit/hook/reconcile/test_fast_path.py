@@ -17,14 +17,13 @@ from backup import archiver_status, keeper_files, keeper_status
 from cluster.maintenance.model import MaintenanceReport
 from cluster.model.advisory import Advisory, Topic
 from cluster.model.mode import Mode
-from cluster.model.role_record import RoleRecord
 from cluster.model.view import Alarm, Etcd, Member, Service
 from etcd.datadir.root import DataRoot
 from etcd.release import install, staging
 from hook.context.unit import Observation
 from hook.reconcile import fast_path, observe
 from hook.unit_status import UnitStatus
-from keeper import mode_file, reporting
+from keeper import reporting
 from keeper.maintenance import store as maintenance_store
 from machine import apt
 from support import state_files
@@ -73,8 +72,11 @@ def unit(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> Unit:
     monkeypatch.setattr(fast_path.FILE, "path", tmp_path / "run" / "idle.json")
     monkeypatch.setattr(observe, "observe_etcd", made.look)
     monkeypatch.setattr(staging, "PACKAGED", tmp_path)
-    state_files.redirect(monkeypatch, tmp_path, mode_file.FILE)
-    mode_file.write(Mode(), RoleRecord())
+    keeper_files.update(
+        keeper_files.INPUTS,
+        mode=Mode(),
+    )
+    keeper_files.update(keeper_files.SECRETS)
     fast_path.record_idle_state(made.node, MESSAGE)
     return made
 

@@ -117,7 +117,7 @@ def test_empty_folder_that_may_be_the_wrong_place_gets_nothing(site, before, aft
     site.store.settings = before
     site.wait(0)
     site.store.settings = after
-    site.reconfigure(remote_fingerprint=after.fingerprint)
+    site.reconfigure(remote=after.fingerprint)
     assert site.wait(45).mismatch == "missing" and not site.store.objects
 
 

@@ -102,7 +102,7 @@ def test_revert_is_remembered_while_the_remote_rejects_the_record(unit, monkeypa
     with monkeypatch.context() as patch:
         patch.setattr(Catalog, "mark_reverted", reject)
         unit.reach(50)
-    unit.reconfigure(remote_fingerprint="new credentials")
+    unit.reconfigure(remote="new credentials")
     assert unit.reach(900).mismatch == "reverted"
     assert memory_store.folder(unit.store).read().reverted == {7}
 

@@ -9,8 +9,9 @@ import pytest
 
 from backup import verify, worker
 from backup.admin import operations
+from backup.catalog.signing import Keys
 from backup.verify import Verification
-from support import memory_store
+from support import keeper_config, memory_store
 from support.scheduled_unit import KEYS, Owner
 
 if TYPE_CHECKING:
@@ -72,6 +73,6 @@ def test_manual_verification_does_not_sign(store, tmp_path):
 
 def test_unreadable_keys_prevent_backup(unit, tmp_path):
     """The backup would be unsigned, so `recover-total-loss` would use an older backup."""
-    (tmp_path / "keys").unlink()
+    keeper_config.write_secrets(tmp_path, keys=Keys())
     assert "cannot read the backup signing keys" in unit.advance(1).error
     assert not unit.backups

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from backup import keeper_files
 from backup.catalog.owner import FolderOwner, Heartbeat
-from support import memory_store
+from support import keeper_config, memory_store
 from support.any_record import replace
 from support.scheduled_unit import HOUR, Unit
 from unit.keeper.backups.replicated_remotes import Copied
@@ -17,9 +16,9 @@ PRODUCTION = FolderOwner("etcd", "prod", "7654", "abc", "theirs")
 
 def deploy(tmp_path, monkeypatch, **changes) -> Unit:
     unit = Unit(tmp_path, monkeypatch)
-    config = keeper_files.CONFIG.at(tmp_path / "config").load()
+    config = keeper_config.read(tmp_path / "config").config
     changes = {**IDENTITY, "owner_wrote_at": int(unit.now), **changes}
-    (tmp_path / "config").write_text(replace(config, **changes).to_json())
+    keeper_config.write(tmp_path / "config", replace(config, **changes))
     return unit
 
 

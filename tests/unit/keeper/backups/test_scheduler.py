@@ -390,8 +390,8 @@ def test_first_backup_waits_for_the_signing_keys(tmp_path, monkeypatch, keys_arr
     unit.reconfigure(units=3)
     assert not unit.advance(300).problem_message(unit.now) and not unit.backups
     if keys_arrive:
-        (tmp_path / "keys").write_text(Keys().rotated(1.0).to_json())
-        unit.reconfigure(keys=str(tmp_path / "keys"))
+        keeper_config.write_secrets(tmp_path, keys=Keys().rotated(1.0))
+        unit.reconfigure(keys="new")
     assert not unit.advance(1 if keys_arrive else 420).error and unit.backups
 
 
@@ -414,7 +414,7 @@ def test_health_says_if_a_backup_was_only_restored(unit, compared):
 
 def test_lasting_failure_of_local_snapshots_triggers_a_hook_and_a_note(tmp_path, monkeypatch):
     monkeypatch.setattr(keeper_status.FILE, "path", tmp_path / "status")
-    (tmp_path / "config").write_text(keeper_config.build(folder=tmp_path, remote="").to_json())
+    keeper_config.write(tmp_path / "config", keeper_config.build(folder=tmp_path, remote=""))
     notes, stuck = [], False
     keeper = BackupScheduler(
         lambda: notes.append(keeper_status.FILE.read().local_stuck),
@@ -432,7 +432,7 @@ def test_lasting_failure_of_local_snapshots_triggers_a_hook_and_a_note(tmp_path,
 def test_slow_backups_of_another_unit_are_not_reported_as_late(unit, minutes):
     """A backup is dated at its start, but appears on the remote only at its end."""
     config = keeper_config.build(folder=unit.folder, interval=60.0 * minutes)
-    (unit.folder / "config").write_text(config.to_json())
+    keeper_config.write(unit.folder / "config", config)
     unit.etcd.held = False
     for minute in range(1, 5 * minutes):
         unit.etcd.written += 1
