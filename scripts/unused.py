@@ -30,7 +30,6 @@ EXTERNAL_CALLERS = {
     "log_message": "http.server",
     "verify_request": "socketserver",
     "emit": "the logging module",
-    "get_prefix": "the clients of the tests and benchmarks",
 }
 """Names that are used only from outside the Python code in src/, each with its caller."""
 _REGISTERS = re.compile(r"registry\.|\w+\.register\b")  # decorators

@@ -112,11 +112,7 @@ def has_content(path: pathlib.Path, content: str | bytes, mode: int) -> bool:
 
 @contextlib.contextmanager
 def open_file(path: pathlib.Path | str, dir_fd: int | None = None) -> Generator[int]:
-    """Open a regular file for reading, without following a symlink or blocking on a pipe.
-
-    Raises:
-        OSError: the path is missing or is not a regular file.
-    """
+    """Open a regular file for reading, without following a symlink or blocking on a pipe."""
     descriptor = regular_file_opener(path, os.O_RDONLY | os.O_NOFOLLOW, dir_fd)
     try:
         yield descriptor
@@ -199,11 +195,7 @@ def list_directory(directory: pathlib.Path, ending: str) -> list[pathlib.Path]:
 
 @contextlib.contextmanager
 def open_directory(path: pathlib.Path | str, dir_fd: int | None = None) -> Generator[int]:
-    """Open a directory. The last component of the path must not be a symlink.
-
-    Raises:
-        OSError: the path is missing or is not a directory.
-    """
+    """Open a directory. The last component of the path must not be a symlink."""
     descriptor = os.open(path, _DIRECTORY_FLAGS, dir_fd=dir_fd)
     try:
         yield descriptor
@@ -432,9 +424,6 @@ def missing_bytes(path: pathlib.Path, size: int, margin: int | None = None) -> i
 
     This is the rule for whether a file fits: it must leave `SPACE_MARGIN` free. Work that must
     leave more, or may leave less, gives its own `margin`.
-
-    Raises:
-        OSError: the file system cannot be queried.
     """
     needed = size + (SPACE_MARGIN if margin is None else margin)
     return max(needed - free_bytes(path), 0)
@@ -445,9 +434,6 @@ def space_problem(path: pathlib.Path, size: int, margin: int | None = None, name
 
     The message reads `/srv has 10 MiB free, but 75 MiB are needed`. The caller adds what to do.
     `name` replaces the path in it.
-
-    Raises:
-        OSError: the file system cannot be queried.
     """
     missing = missing_bytes(path, size, margin)
     if not missing:

@@ -210,11 +210,7 @@ def start(
 
 
 def switch_interpreter(program: pathlib.Path, variables: Mapping[str, str]) -> None:
-    """Run this process again with another Python. It keeps its environment, plus `variables`.
-
-    Raises:
-        OSError: the program cannot be started.
-    """
+    """Run this process again with another Python. It keeps its environment, plus `variables`."""
     # Python finds its virtual environment through its first argument.
     arguments = [sys.executable, *sys.orig_argv[1:]]
     os.execve(program, arguments, {**os.environ, **variables})  # noqa: S606
@@ -284,12 +280,7 @@ def kill_session(process: subprocess.Popen[bytes], grace: float = 0.5) -> None:
 
 
 def hook_tool(arguments: Sequence[str], timeout: float) -> subprocess.CompletedProcess[str]:
-    """Run a hook tool with the PATH and the variables that Juju set for this hook.
-
-    Raises:
-        OSError: the tool cannot be started.
-        subprocess.TimeoutExpired: it timed out and was killed.
-    """
+    """Run a hook tool with the PATH and the variables that Juju set for this hook."""
     environment = {
         name: value
         for name, value in os.environ.items()

@@ -157,11 +157,7 @@ class StateFile(msgspec.Struct, Generic[_Value, _Default]):
         return self.format.decode(data)
 
     def write(self, value: _Value) -> bool:
-        """Store a value. Return False if the file is synced and already had it.
-
-        Raises:
-            OSError: the file cannot be written.
-        """
+        """Store a value. Return False if the file is synced and already had it."""
         data = self.format.encode(value)
         if self.folder_mode is not None:
             files.ensure_dir(self.path.parent, self.folder_mode)

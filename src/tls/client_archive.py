@@ -180,7 +180,24 @@ def write(
     Raises:
         BundleError: the directory or the owner does not exist, or the file cannot be written.
     """
-    return write_tarball(_build_tarball(pair, ca, endpoints, login, classic=classic), path, owner)
+    urls = shlex.quote(",".join(endpoints))
+    hosts = dict.fromkeys(urllib.parse.urlsplit(each).hostname or "" for each in endpoints)
+    readme = _README.format(endpoints=urls)
+    env = _ENV.format(endpoints=urls, hosts=shlex.quote(",".join(filter(None, hosts))))
+    if login:
+        readme += _LOGIN_README
+        env += _LOGIN_ENV.format(user=shlex.quote(login.user))
+    members = {
+        "ca.crt": (ca, 0o644),
+        "client.crt": (pair.cert, 0o644),
+        "client.key": (pair.key, 0o600),
+        "env": (env.encode(), 0o644),
+        "README.txt" if classic else "README": (readme.encode(), 0o644),
+    }
+    if login:
+        members["username"] = (f"{login.user}\n".encode(), 0o644)
+        members["password"] = (f"{login.password}\n".encode(), 0o600)
+    return write_tarball(pack(members, classic=classic), path, owner)
 
 
 def write_tarball(
@@ -245,27 +262,6 @@ def copy_command(unit: str, path: pathlib.Path = PATH) -> str:
     return f"juju scp {shlex.quote(f'{unit}:{short_path}')} ."
 
 
-def _build_tarball(
-    pair: Pair, ca: bytes, endpoints: Sequence[str], login: Login | None, *, classic: bool
-) -> bytes:
-    readme = _README.format(endpoints=shlex.quote(",".join(endpoints)))
-    env = _render_env(endpoints)
-    if login:
-        readme += _LOGIN_README
-        env += _LOGIN_ENV.format(user=shlex.quote(login.user))
-    members = {
-        "ca.crt": (ca, 0o644),
-        "client.crt": (pair.cert, 0o644),
-        "client.key": (pair.key, 0o600),
-        "env": (env.encode(), 0o644),
-        "README.txt" if classic else "README": (readme.encode(), 0o644),
-    }
-    if login:
-        members["username"] = (f"{login.user}\n".encode(), 0o644)
-        members["password"] = (f"{login.password}\n".encode(), 0o600)
-    return pack(members, classic=classic)
-
-
 def pack(members: Mapping[str, tuple[bytes, int]], *, classic: bool = False) -> bytes:
     """Return a tarball of the files, which are given by name with their content and mode."""
     out = io.BytesIO()
@@ -283,11 +279,3 @@ def pack(members: Mapping[str, tuple[bytes, int]], *, classic: bool = False) -> 
             info.mtime = int(time.time())
             tar.addfile(info, io.BytesIO(content))
     return out.getvalue()
-
-
-def _render_env(endpoints: Sequence[str]) -> str:
-    hosts = dict.fromkeys(urllib.parse.urlsplit(each).hostname or "" for each in endpoints)
-    return _ENV.format(
-        endpoints=shlex.quote(",".join(endpoints)),
-        hosts=shlex.quote(",".join(filter(None, hosts))),
-    )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from typing import TYPE_CHECKING, Any
 
 import records
@@ -54,36 +55,19 @@ class Requests:
     ) -> SigningRequest:
         """Return the stored request. Create a new request if the names or the key type changed.
 
-        Args:
-            common_name: CN, at most 64 characters.
-            sans: addresses and host names.
-            spent: the PEM key of a certificate that is due for renewal. A request with this key is
-                replaced, because a CA signs each request only once.
-            key_type: the type of a new key.
+        `spent` is the PEM key of a certificate that is due for renewal. A request with this key is
+        replaced, because a CA signs each request only once.
         """
-        wanted = [common_name, list(certificate.normalize_sans(sans))]
-        names, stored, stored_type = self._read()
-        if stored and stored.key != spent and (names, stored_type) == (wanted, key_type.value):
-            return stored
+        names = [common_name, list(certificate.normalize_sans(sans))]
+        wanted = {"for": names, "key_type": key_type.value}
+        with contextlib.suppress(FileNotFoundError, ValueError, KeyError, AttributeError):
+            stored: dict[str, Any] = {"key_type": KeyType.EC.value, **self._file.load()}
+            request = SigningRequest(stored["csr"].encode(), stored["key"].encode())
+            if request.key != spent and all(stored[key] == wanted[key] for key in wanted):
+                return request
         request = make(common_name, sans, key_type)
-        self._file.write(
-            {
-                "for": wanted,
-                "csr": request.csr.decode(),
-                "key": request.key.decode(),
-                "key_type": key_type.value,
-            }
-        )
+        self._file.write({**wanted, "csr": request.csr.decode(), "key": request.key.decode()})
         return request
-
-    def _read(self) -> tuple[object, SigningRequest | None, str]:
-        """Return the stored names, request and key type."""
-        try:
-            raw = self._file.load()
-            request = SigningRequest(raw["csr"].encode(), raw["key"].encode())
-            return raw["for"], request, raw.get("key_type", KeyType.EC.value)
-        except (FileNotFoundError, ValueError, KeyError, TypeError, AttributeError):
-            return None, None, ""
 
 
 def make(common_name: str, sans: Iterable[str], key_type: KeyType = KeyType.RSA) -> SigningRequest:

@@ -10,8 +10,6 @@ from cluster.analysis import wording
 from tls import certificate, renewal, store
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
-
     from cryptography import x509
 
 
@@ -93,32 +91,13 @@ def _usages(cert: x509.Certificate) -> tuple[str, ...]:
     return tuple(usages)
 
 
-class InventoryEntry(msgspec.Struct, frozen=True):
-    """One certificate or CA in the listing.
-
-    Attributes:
-        name: the certificate's name in the store, or `authority` for a CA.
-        needed_by: a description of who uses it.
-        renewed: when the charm will renew it, in Unix seconds; None if it is not renewed.
-    """
-
-    name: str
-    details: Details
-    needed_by: str
-    renewed: float | None = None
-
-    def days(self, now: float) -> int:
-        """Return the whole days from `now` until expiry; negative if it has expired."""
-        return int((self.details.not_after - now) // certificate.DAY)
-
-
-def read(certificates: store.Store) -> list[InventoryEntry]:
-    """Return the unit's certificates, followed by each distinct CA that they use or trust.
+def read(certificates: store.Store, now: float) -> list[dict[str, Any]]:
+    """Return JSON records of the unit's certificates, and then of each CA that they use or trust.
 
     Raises:
         CertificateError: a certificate is malformed.
     """
-    found: list[InventoryEntry] = []
+    found: list[dict[str, Any]] = []
     verifies: dict[str, list[str]] = {}
     known: dict[str, Details] = {}
     for name in NAMES:
@@ -127,7 +106,8 @@ def read(certificates: store.Store) -> list[InventoryEntry]:
         if published is None or facts is None:
             continue
         own, *chain = details(published[0])
-        found.append(InventoryEntry(name, own, _NEEDED_BY[name], renewal.due_at(facts)))
+        renewed = wording.format_time(renewal.due_at(facts))
+        found.append(_to_record(name, own, _NEEDED_BY[name], now, renewed))
         if name == "peer":
             # The peer chain holds only link certificates, in which an old CA signs its successor.
             # Skip them, because only machines that still trust a retired CA use them.
@@ -138,48 +118,26 @@ def read(certificates: store.Store) -> list[InventoryEntry]:
             known[authority.fingerprint] = authority
             names = verifies.setdefault(authority.fingerprint, [])
             names += [name] if name not in names else []
-    return found + [
-        InventoryEntry(
-            "authority", each, f"users of the CA bundle of {', '.join(verifies[fingerprint])}"
-        )
-        for fingerprint, each in known.items()
-    ]
+    for fingerprint, authority in known.items():
+        needed_by = f"users of the CA bundle of {', '.join(verifies[fingerprint])}"
+        found.append(_to_record("authority", authority, needed_by, now))
+    return found
 
 
-def records(entries: Iterable[InventoryEntry], now: float) -> list[dict[str, Any]]:
-    """Return the entries as objects for JSON output. `now` is in Unix seconds."""
-    return [
-        {
-            "name": each.name,
-            "subject": each.details.subject,
-            "issuer": each.details.issuer,
-            "serial": each.details.serial,
-            "sans": list(each.details.sans),
-            "usages": list(each.details.usages),
-            "begins": wording.format_time(each.details.not_before),
-            "ends": wording.format_time(each.details.not_after),
-            "days": each.days(now),
-            "renewed": wording.format_time(each.renewed) if each.renewed is not None else "",
-            "needed-by": each.needed_by,
-            "sha256": each.details.fingerprint,
-        }
-        for each in entries
-    ]
-
-
-COLUMNS = ("NAME", "SUBJECT", "ISSUER", "USAGES", "EXPIRES", "DAYS")
-
-
-def rows(entries: Iterable[InventoryEntry], now: float) -> list[list[str]]:
-    """Return the entries as table rows, in the order of `COLUMNS`. `records` has all fields."""
-    return [
-        [
-            each.name,
-            each.details.subject or "-",
-            each.details.issuer or "-",
-            " ".join(each.details.usages) or "any",
-            wording.format_time(each.details.not_after).partition(" ")[0],
-            str(each.days(now)),
-        ]
-        for each in entries
-    ]
+def _to_record(
+    name: str, cert: Details, needed_by: str, now: float, renewed: str = ""
+) -> dict[str, Any]:
+    return {
+        "name": name,
+        "subject": cert.subject,
+        "issuer": cert.issuer,
+        "serial": cert.serial,
+        "sans": list(cert.sans),
+        "usages": list(cert.usages),
+        "begins": wording.format_time(cert.not_before),
+        "ends": wording.format_time(cert.not_after),
+        "days": int((cert.not_after - now) // certificate.DAY),  # negative once it has expired
+        "renewed": renewed,
+        "needed-by": needed_by,
+        "sha256": cert.fingerprint,
+    }

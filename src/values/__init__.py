@@ -1,1 +1,4 @@
-"""Parsers for the values that operators type, one module for each kind. No I/O."""
+"""Parsers for the values that operators type, one module for each kind. No I/O.
+
+A parser raises `InvalidValueError` for a text that it cannot read.
+"""

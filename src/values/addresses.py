@@ -22,9 +22,6 @@ def parse(text: str, default_port: int) -> tuple[str, ...]:
 
     Entries are separated by spaces or commas, or form a YAML list. Each is a host, a host with a
     port, or an HTTPS URL without a path.
-
-    Raises:
-        InvalidValueError: an entry is malformed, or there are too many.
     """
     text = text.strip()
     if text.startswith("[") and text.endswith("]") and not _is_ipv6(text[1:-1]):
@@ -39,11 +36,7 @@ def parse(text: str, default_port: int) -> tuple[str, ...]:
 
 
 def parse_entry(word: str, default_port: int) -> str:
-    """Return one address as `https://HOST:PORT`.
-
-    Raises:
-        InvalidValueError: it is not an address that a client could connect to.
-    """
+    """Return one address as `https://HOST:PORT`."""
     match = _ADDRESS.fullmatch((f"[{word}]" if _is_ipv6(word) else word).lower())
     if match is None:
         raise InvalidValueError(f"{quote(word)} is not an address. {_EXAMPLE}")

@@ -158,9 +158,6 @@ def parse_choice(text: str, choices: Mapping[str, Sequence[str]]) -> str:
 
     `choices` maps each canonical spelling to its aliases. `off` stands for every word that turns
     a feature off.
-
-    Raises:
-        InvalidValueError: the text matches no choice.
     """
     wanted = "".join(text.split()).lower()
     for choice, aliases in choices.items():

@@ -21,9 +21,6 @@ def parse(text: str) -> tuple[str, ...]:
     `{hostname}` are kept for `expand`.
 
     A YAML parser cannot be used: it would read `{unit}` as a mapping and `*.lan` as an alias.
-
-    Raises:
-        InvalidValueError: an entry is malformed, or there are too many.
     """
     text = _TYPE.sub(lambda match: f"{match[1]}:", _COMMENT.sub("", text))
     words = (word.strip("[]\"'") for word in re.split(r"[\s,]+", text))

@@ -41,11 +41,7 @@ class Window(msgspec.Struct, frozen=True):
 
 
 def parse(text: str) -> Window:
-    """Parse days, a range of times, or both, and an optional zone. Empty means any time.
-
-    Raises:
-        InvalidValueError: the text is not a window.
-    """
+    """Parse days, a range of times, or both, and an optional zone. Empty means any time."""
     words = text.split()
     zone = times.parse_zone(words.pop()) if words and "/" in words[-1] else datetime.timezone.utc
     text = " ".join(words).lower().replace("\u2013", "-").replace(" to ", "-")

@@ -12,7 +12,6 @@ from backup.catalog import manifest
 if TYPE_CHECKING:
     from backup.catalog.listing import Listing
     from backup.catalog.manifest import Manifest
-    from backup.verify import Verification
 
 
 def records(listing: Listing) -> list[dict[str, Any]]:
@@ -52,9 +51,3 @@ def backup_results(manifest: Manifest) -> dict[str, str]:
         "sha256": manifest.sha256,
         "taken-at": taken.isoformat(timespec="seconds"),
     }
-
-
-def verification_results(found: Verification) -> dict[str, str]:
-    """Return the action results that describe a verification."""
-    compared = "equal to the cluster's" if found.matched else "not compared"
-    return {"hash": compared, "seconds": f"{found.seconds:.1f}"}

@@ -12,11 +12,9 @@ from commands.framework.result import CommandResult
 def verify_backup(host: Host, backup_id: str) -> CommandResult:
     """Verify a backup by restoring it into a temporary etcd on this unit."""
     manifest, found = host.backups().verify(backup_id)
-    keys = {
-        "backup": output.backup_results(manifest),
-        "proof": output.verification_results(found),
-    }
-    proof = keys["proof"]
+    compared = "equal to the cluster's" if found.matched else "not compared"
+    proof = {"hash": compared, "seconds": f"{found.seconds:.1f}"}
+    keys = {"backup": output.backup_results(manifest), "proof": proof}
     text = f"Verified {manifest.id} in {proof['seconds']} s. Its hash is {proof['hash']}"
     if not found.matched:
         text = (

@@ -5,7 +5,6 @@ from __future__ import annotations
 from commands.framework import registry
 from commands.framework.host import Host
 from commands.framework.result import CommandResult
-from etcd.admin import formatting
 
 
 @registry.shared("alarm-list", "alarm list")
@@ -14,5 +13,6 @@ def alarm_list(host: Host) -> CommandResult:
     with host.client() as client:
         alarms = client.alarms()
     records = [{"member": f"{alarm.member_id:x}", "alarm": alarm.kind} for alarm in alarms]
-    text = formatting.format_alarms(alarms)
+    lines = [f"{alarm.kind} on {alarm.member_id:x}" for alarm in alarms]
+    text = "\n".join(lines) or "no active alarms"
     return CommandResult(text, records, {"alarms": text})

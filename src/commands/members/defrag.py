@@ -12,6 +12,8 @@ from etcd.admin import compact_defrag, drain, formatting
 from etcd.datadir.root import DataRoot
 from etcd.server import service
 
+_COLUMNS = ("MEMBER", "ID", "DB SIZE BEFORE", "AFTER", "RECLAIMED", "SECONDS")
+
 
 @registry.shared("defrag", "defrag MEMBER")
 def defrag(host: Host, member: str) -> CommandResult:
@@ -37,6 +39,12 @@ def defrag(host: Host, member: str) -> CommandResult:
     results = {"reclaimed": str(sum(each.reclaimed for each in done))}
     if warning := ". ".join(filter(None, (compact_defrag.describe_blocking(done), balancer))):
         results["warning"] = warning
-    return CommandResult(
-        formatting.defrag_table(done), formatting.defrag_records(done), results, "members"
-    )
+    records: list[dict[str, object]] = []
+    rows: list[tuple[str, ...]] = []
+    for each in done:
+        names = {"member": each.member.name, "id": f"{each.member.id:x}"}
+        sizes = {"before": each.before, "after": each.after, "reclaimed": each.reclaimed}
+        records.append({**names, **sizes, "seconds": round(each.seconds, 3)})
+        shown = map(formatting.format_size, sizes.values())
+        rows.append((*names.values(), *shown, f"{each.seconds:.1f}"))
+    return CommandResult(formatting.format_table(_COLUMNS, rows), records, results, "members")

@@ -29,7 +29,17 @@ def _certificates(host: ActionHost) -> CommandResult:
 
 def list_certificates(cert_store: store.Store) -> CommandResult:
     """List this unit's certificates and the CAs that it knows."""
-    found = inventory.read(cert_store)
-    now = time.time()
-    text = formatting.format_table(inventory.COLUMNS, inventory.rows(found, now))
-    return CommandResult(text, inventory.records(found, now), output_key="certificates")
+    found = inventory.read(cert_store, time.time())
+    rows = [
+        (
+            each["name"],
+            each["subject"] or "-",
+            each["issuer"] or "-",
+            " ".join(each["usages"]) or "any",
+            each["ends"].partition(" ")[0],
+            str(each["days"]),
+        )
+        for each in found
+    ]
+    columns = ("NAME", "SUBJECT", "ISSUER", "USAGES", "EXPIRES", "DAYS")
+    return CommandResult(formatting.format_table(columns, rows), found, output_key="certificates")

@@ -68,7 +68,6 @@ def compact(
 
     Raises:
         membership.OperatorError: the revision is in the future, or is already compacted.
-        errors.EtcdError: etcd rejected the request, or did not respond.
     """
     newest = client.revision()
     if not 0 <= revision <= newest:
@@ -95,7 +94,6 @@ def disarm(client: Client, max_request: int) -> int:
 
     Raises:
         membership.OperatorError: a database is still full, so NOSPACE would be raised again.
-        errors.EtcdError: etcd rejected the request, or did not respond.
     """
     if any(alarm.kind == "NOSPACE" for alarm in client.alarms()):
         # Pages freed by a compaction count towards the quota until the file is defragmented.
@@ -162,7 +160,6 @@ def defragment(
 
     Raises:
         membership.OperatorError: a check failed. The message names the members that are done.
-        errors.EtcdError: etcd rejected a request, or did not respond.
     """
     # If the lock is not acquired, continue anyway and rely on the health checks.
     with lease_locks.acquire(client, lease_locks.DEFRAG, _LOCK_WAIT):
@@ -271,9 +268,6 @@ def defragment_endpoint(
 
     Returns:
         The size of its database before and after, in bytes, and the seconds that it took.
-
-    Raises:
-        errors.EtcdError: the defragmentation failed, or the member did not come back.
     """
     before = client.status(url).db_size
     began = time.monotonic()

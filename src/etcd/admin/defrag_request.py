@@ -39,11 +39,7 @@ def _key(member_id: int) -> str:
 
 
 def send(client: Client, member_id: int, timeout: float) -> tuple[DefragStage, str]:
-    """Send a request and wait for its outcome. Return DONE, DECLINED or FAILED, and the reason.
-
-    Raises:
-        errors.EtcdError: the request could not be sent.
-    """
+    """Send a request and wait for its outcome. Return DONE, DECLINED or FAILED, and the reason."""
     lease = client.grant(_TTL)
     began = time.monotonic()
 

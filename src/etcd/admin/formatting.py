@@ -1,4 +1,4 @@
-"""Format endpoints, members, alarms and sizes as tables, or as records for JSON output."""
+"""Format endpoints, members and sizes as tables, or as records for JSON output."""
 
 from __future__ import annotations
 
@@ -13,8 +13,7 @@ import msgspec
 from msgspec import structs
 
 import errors
-from cluster.model.view import Alarm, Member
-from etcd.admin.compact_defrag import DefragResult
+from cluster.model.view import Member
 from etcd.client import responses
 from etcd.client.api import Client
 from machine import untrusted
@@ -85,11 +84,7 @@ class EndpointStatuses(msgspec.Struct, frozen=True):
 
 
 def query_endpoints(client: Client) -> EndpointStatuses:
-    """Request the status of every member.
-
-    Raises:
-        errors.EtcdError: the members cannot be listed.
-    """
+    """Request the status of every member."""
     urls = [url for m in client.observe().members for url in m.client_urls[:1]]
     version = ""
     with contextlib.suppress(errors.EtcdError):
@@ -131,46 +126,6 @@ def member_records(members: Sequence[Member]) -> list[dict[str, Any]]:
             "corrupt": m.corrupt,
         }
         for m in members
-    ]
-
-
-def format_alarms(alarms: Sequence[Alarm]) -> str:
-    """Return one line for each alarm."""
-    words = [f"{alarm.kind} on {alarm.member_id:x}" for alarm in alarms]
-    return "\n".join(words) or "no active alarms"
-
-
-_DEFRAG_COLUMNS = ("MEMBER", "ID", "DB SIZE BEFORE", "AFTER", "RECLAIMED", "SECONDS")
-
-
-def defrag_table(done: Sequence[DefragResult]) -> str:
-    """Return a table of the space that defragmentation reclaimed on each member."""
-    rows = [
-        (
-            each.member.name,
-            f"{each.member.id:x}",
-            format_size(each.before),
-            format_size(each.after),
-            format_size(each.reclaimed),
-            f"{each.seconds:.1f}",
-        )
-        for each in done
-    ]
-    return format_table(_DEFRAG_COLUMNS, rows)
-
-
-def defrag_records(done: Sequence[DefragResult]) -> list[dict[str, Any]]:
-    """Return defragmentation results as JSON records, with sizes in bytes."""
-    return [
-        {
-            "member": each.member.name,
-            "id": f"{each.member.id:x}",
-            "before": each.before,
-            "after": each.after,
-            "reclaimed": each.reclaimed,
-            "seconds": round(each.seconds, 3),
-        }
-        for each in done
     ]
 
 

@@ -429,5 +429,5 @@ def _describe_certificate(name: str) -> str:
     return f"CA of the {role} certificate" if ca else f"{role} certificate"
 
 
-def _version_key(version: str) -> tuple[int, ...]:
-    return tuple(int(part) for part in version.split("-")[0].split(".") if part.isdigit())
+def _version_key(version: str) -> versions.Version:
+    return versions.parse(version) or (0, 0, 0)

@@ -45,9 +45,6 @@ def acquire(client: Client, lock: Lock, wait: float = 0.0) -> Generator[bool]:
     """Try for `wait` seconds to take a lock, and yield whether it was acquired.
 
     It cannot be acquired while an alarm is active.
-
-    Raises:
-        errors.EtcdError: etcd did not respond.
     """
     try:
         acquired = wait_until(lambda: _try_lock(client, lock), wait, interval=1.0)

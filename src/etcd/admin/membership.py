@@ -39,7 +39,6 @@ def remove(client: Client, which: str, units: Iterable[Unit]) -> Member:
 
     Raises:
         OperatorError: the member does not exist, belongs to a unit, or is needed for quorum.
-        errors.EtcdError: etcd rejected the request, or did not respond.
     """
     members = client.observe().members
     member = find(members, which)
@@ -66,7 +65,6 @@ def move_leader(client: Client, which: str = "") -> Member:
 
     Raises:
         OperatorError: the member does not exist, or cannot become leader.
-        errors.EtcdError: etcd rejected the request, or did not respond.
     """
     members = client.observe().members
     leader = client.leader()

@@ -31,6 +31,7 @@ if TYPE_CHECKING:
 _T = TypeVar("_T")
 
 _MAX_THREADS = 16  # for requests to several members at once
+_CHANGE_WAIT = 12.0  # seconds for which a membership change is retried
 
 
 class Client:
@@ -420,7 +421,7 @@ class Client:
             return status if listed.member_ids == membership.member_ids else None
         return None
 
-    def add_learner(self, peer_urls: Sequence[str], deadline: float = 12.0) -> Member:
+    def add_learner(self, peer_urls: Sequence[str], deadline: float = _CHANGE_WAIT) -> Member:
         """Add a learner and return it. If an unstarted member has these URLs, return that member.
 
         Retry for `deadline` seconds during a leader election, or while etcd rejects changes
@@ -446,30 +447,26 @@ class Client:
 
         return _retry_while_unstable(attempt, deadline)
 
-    def promote(self, member_id: int, deadline: float = 0.0) -> bool:
+    def promote(self, member_id: int) -> bool:
         """Promote a learner to a voter. Return False if it is already a voter.
 
         Raises:
             errors.NotInSyncError: the learner has not started or not caught up. Try again later.
         """
+        if not _require_member(self.members(), member_id).learner:
+            return False
+        request = proto.MemberPromoteRequest(ID=member_id)
+        try:
+            self.transport.call("Cluster/MemberPromote", request)
+        except errors.RefusedError as error:
+            if "user name is empty" not in error.reason:
+                raise
+            # Before 3.5.28, a follower forwards this request to the leader without its user.
+            leader = self._find_endpoint(self.leader())
+            self.transport.send(leader, "Cluster/MemberPromote", request, self.timeout)
+        return True
 
-        def attempt() -> bool:
-            if not _require_member(self.members(), member_id).learner:
-                return False
-            request = proto.MemberPromoteRequest(ID=member_id)
-            try:
-                self.transport.call("Cluster/MemberPromote", request)
-            except errors.RefusedError as error:
-                if "user name is empty" not in error.reason:
-                    raise
-                # Before 3.5.28, a follower forwards this request to the leader without its user.
-                leader = self._find_endpoint(self.leader())
-                self.transport.send(leader, "Cluster/MemberPromote", request, self.timeout)
-            return True
-
-        return _retry_while_unstable(attempt, deadline)
-
-    def remove(self, member_id: int, deadline: float = 12.0) -> bool:
+    def remove(self, member_id: int, deadline: float = _CHANGE_WAIT) -> bool:
         """Remove a member. Return False if it does not exist."""
         request = proto.MemberRemoveRequest(ID=member_id)
 
@@ -483,19 +480,13 @@ class Client:
         return _retry_while_unstable(attempt, deadline)
 
     def update_peer_urls(
-        self,
-        member_id: int,
-        peer_urls: Sequence[str],
-        deadline: float = 12.0,
-        *,
-        vacated: bool = False,
+        self, member_id: int, peer_urls: Sequence[str], *, vacated: bool = False
     ) -> bool:
         """Change a member's peer URLs. Return False if it already has them.
 
-        For `deadline`, see `add_learner`. With `vacated`, the caller knows that any other voter
-        registered with these URLs has moved. That voter then gets a placeholder URL until its own
-        URLs are updated. This lets two members swap addresses, although etcd requires peer URLs to
-        be unique.
+        With `vacated`, the caller knows that any other voter registered with these URLs has moved.
+        That voter then gets a placeholder URL until its own URLs are updated. This lets two
+        members swap addresses, although etcd requires peer URLs to be unique.
 
         Raises:
             errors.LearnerError: the member is a learner. etcd before 3.5.31 and 3.6.12 would
@@ -518,7 +509,7 @@ class Client:
             self._set_peer_urls(member_id, peer_urls)
             return True
 
-        return _retry_while_unstable(attempt, deadline)
+        return _retry_while_unstable(attempt, _CHANGE_WAIT)
 
     def rewrite_voters(self) -> None:
         """Make every member write each voter's record to its database again, unchanged."""
@@ -531,11 +522,7 @@ class Client:
         self.transport.call("Cluster/MemberUpdate", request)
 
     def leader(self) -> int:
-        """Return the raft leader's member ID.
-
-        Raises:
-            errors.NoQuorumError: there is no leader.
-        """
+        """Return the raft leader's member ID."""
         leader = self.status().leader
         if not leader:
             leader = next((p.status.leader for p in self.statuses() if p.status), 0)
@@ -610,9 +597,8 @@ class Client:
         return len(targets)
 
     def _set_alarm(self, alarm: Alarm, action: int) -> None:
-        request = proto.AlarmRequest(
-            action=action, memberID=alarm.member_id, alarm=responses.alarm_types()[alarm.kind]
-        )
+        kind = getattr(proto.AlarmType, alarm.kind)
+        request = proto.AlarmRequest(action=action, memberID=alarm.member_id, alarm=kind)
         self.transport.call("Maintenance/Alarm", request)
 
     # Maintenance
@@ -657,9 +643,6 @@ class Client:
         """Return the hash of a member's keys up to `revision` (0 for its latest).
 
         The member applies no writes while it computes the hash.
-
-        Raises:
-            errors.CompactedError: the revision has been compacted.
         """
 
         def hash_at(at: int) -> responses.HashKV:

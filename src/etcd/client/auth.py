@@ -26,11 +26,7 @@ def new_password() -> str:
 
 
 def read_store(client: Client) -> AuthStore:
-    """Return the names of all users and roles, with details for those that the charm manages.
-
-    Raises:
-        errors.EtcdError: etcd does not respond.
-    """
+    """Return the names of all users and roles, with details for those that the charm manages."""
     call = client.transport.call
     users = _decode_names(call("Auth/UserList", proto.AuthUserListRequest()).users)
     roles = _decode_names(call("Auth/RoleList", proto.AuthRoleListRequest()).roles)
@@ -71,9 +67,6 @@ def apply_changes(
 
     `client` must act as `root`. A user that needs a password and has none in `passwords` gets a
     random one, which is not kept.
-
-    Raises:
-        errors.EtcdError: etcd rejected a change or does not respond.
     """
     for change in changes:
         log.info("Changing etcd's access control: %s", _describe(change))

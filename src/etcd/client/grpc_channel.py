@@ -118,9 +118,6 @@ class Channel:
                 form.
             timeout: seconds, including the time to connect.
             require_leader: fail at once if the member has no leader.
-
-        Raises:
-            errors.EtcdError: the request failed.
         """
         raw = isinstance(request, bytes)
         with self._translate_errors(timeout):

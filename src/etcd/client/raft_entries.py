@@ -20,11 +20,7 @@ _MISSING_KEY = f"{CHARM_PREFIX}never-written".encode()
 
 
 def add_batch(client: Client) -> None:
-    """Delete a missing key `BATCH` times. That adds no revision, and works under NOSPACE.
-
-    Raises:
-        errors.EtcdError: a request failed.
-    """
+    """Delete a missing key `BATCH` times. That adds no revision, and works under NOSPACE."""
     request = proto.DeleteRangeRequest(key=_MISSING_KEY)
 
     def attempt(endpoint: str, timeout: float) -> None:

@@ -112,14 +112,9 @@ class Download(msgspec.Struct, frozen=True):
     seconds: float
 
 
-def alarm_types() -> dict[str, int]:
-    """Return the values of etcd's `AlarmType` enum that the charm handles."""
-    return {"NOSPACE": proto.AlarmType.NOSPACE, "CORRUPT": proto.AlarmType.CORRUPT}
-
-
 def parse_alarms(response: proto.AlarmResponse) -> tuple[Alarm, ...]:
     """Return the alarms in an `AlarmResponse`, without those of unknown types."""
-    kinds = {number: kind for kind, number in alarm_types().items()}
+    kinds = {proto.AlarmType.NOSPACE: "NOSPACE", proto.AlarmType.CORRUPT: "CORRUPT"}
     return tuple(Alarm(a.memberID, kinds[a.alarm]) for a in response.alarms if a.alarm in kinds)
 
 

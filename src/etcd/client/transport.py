@@ -160,9 +160,6 @@ class Transport:
             attempt: called with an endpoint and that endpoint's share of the timeout.
             timeout: seconds for all attempts together.
             repeatable: whether to try again after an attempt that etcd may have applied.
-
-        Raises:
-            errors.EtcdError: etcd rejected the request, or no endpoint could serve it.
         """
         limit = self.timeout if timeout is None else timeout
         until = time.monotonic() + limit

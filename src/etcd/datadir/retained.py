@@ -61,9 +61,6 @@ def copy(source: pathlib.Path, directory_fd: int, owner: str | None) -> None:
     """Copy retained data into an open directory that other users may be able to modify.
 
     `owner` is the user that etcd runs as.
-
-    Raises:
-        OSError: the copy could not be completed.
     """
     name = source.name
     part = f"{source.name}.part"

@@ -28,9 +28,6 @@ def downgrade_storage(connect: Connect, version: str, wait: float) -> bool:
     """Start or continue the downgrade; return whether every member has finished it.
 
     `version` is the target, such as `3.5.0`. Wait up to `wait` seconds for the members.
-
-    Raises:
-        errors.EtcdError: etcd rejected the downgrade.
     """
     until = time.monotonic() + wait
     with connect() as online:
@@ -49,11 +46,7 @@ def downgrade_storage(connect: Connect, version: str, wait: float) -> bool:
 
 
 def cancel(online: Client) -> None:
-    """Cancel the downgrade, if one is in progress.
-
-    Raises:
-        errors.EtcdError: etcd rejected the request.
-    """
+    """Cancel the downgrade, if one is in progress."""
     try:
         online.downgrade(proto.DowngradeRequest.CANCEL)
     except errors.RefusedError as error:

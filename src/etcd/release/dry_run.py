@@ -292,11 +292,7 @@ def _run_release(
 
 
 def _exercise(online: Client) -> None:
-    """Write, read and compact.
-
-    Raises:
-        errors.EtcdError: one of these operations failed.
-    """
+    """Write, read and compact."""
     online.put(_KEY, b"written")
     found = online.get(_KEY)
     if found is None or found.value != b"written":

@@ -92,11 +92,7 @@ def unpack(tarball: pathlib.Path, folder: pathlib.Path) -> None:
 
 
 def pack(folder: pathlib.Path, tarball: pathlib.Path) -> None:
-    """Write the binaries in `folder` and their checksums as a tarball that `unpack` accepts.
-
-    Raises:
-        OSError: a binary cannot be read, or the tarball cannot be written.
-    """
+    """Write the binaries in `folder` and their checksums as a tarball that `unpack` accepts."""
     programs = [folder / name for name in PROGRAMS if (folder / name).exists()]
     sums = "".join(f"{files.sha256(path)}  {path.name}\n" for path in programs).encode()
     with tarfile.open(tarball, "w", dereference=True) as archive:

@@ -98,11 +98,7 @@ class TemporaryMember(msgspec.Struct, frozen=True):
                 return
 
     def raise_if_exited(self, error: errors.UnfinishedError) -> None:
-        """After a failed request, raise the cause of etcd's exit if it has exited or is exiting.
-
-        Raises:
-            TemporaryEtcdError: etcd exited.
-        """
+        """After a failed request, raise `TemporaryEtcdError` if etcd has exited or is exiting."""
         with contextlib.suppress(subprocess.TimeoutExpired):
             self.process.wait(_EXIT_TIMEOUT)
             raise self._failure() from error

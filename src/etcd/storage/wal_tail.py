@@ -62,9 +62,6 @@ def read(logs: Sequence[pathlib.Path], applied: int) -> Tail:
     Args:
         logs: the WAL files, in order.
         applied: the last raft index in the database.
-
-    Raises:
-        OSError: a file cannot be read.
     """
     named = [(log, match) for log in logs if (match := wal.FILE_NAME.fullmatch(log.name))]
     if not named:

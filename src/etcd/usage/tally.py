@@ -238,9 +238,6 @@ def find_largest(client: Client, top: int = 3) -> tuple[list[PrefixUsage], int]:
     consists of many small sub-prefixes.
 
     This reads every key and value once, a page at a time. It works under a NOSPACE alarm.
-
-    Raises:
-        errors.EtcdError: the keys cannot be read or added up.
     """
     with create() as sizes:
         sizes.add_current(client.iter_prefix(""))

@@ -49,9 +49,6 @@ def record(
     """Record how many bytes of the database are in use at the time `now`, and its revision.
 
     Earlier measurements are dropped if they are too old or were taken before a restore.
-
-    Raises:
-        OSError: the file cannot be written.
     """
     lines = [*_read(cluster_id, now, path), _Measurement(int(now), cluster_id, in_use, revision)]
     FILE.at(path).write("".join(" ".join(map(str, line)) + "\n" for line in lines))

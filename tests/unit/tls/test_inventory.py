@@ -8,7 +8,7 @@ import time
 import pytest
 
 from cluster.analysis import wording
-from etcd.admin import formatting
+from commands.security import certificates
 from tls import ca, certificate, inventory, renewal, store
 from tls.ca import ClusterCAs, Usage
 
@@ -32,18 +32,25 @@ def disk(tmp_path: pathlib.Path) -> store.Store:
 
 
 def test_each_certificate_and_ca_is_listed_once(disk):
-    found = inventory.read(disk)
-    assert [each.name for each in found] == ["server", "peer", "client", "authority", "authority"]
-    names = [each.details.subject for each in found]
+    found = inventory.read(disk, time.time())
+    listed = [each["name"] for each in found]
+    assert listed == [
+        "server",
+        "peer",
+        "client",
+        "authority",
+        "authority",
+    ]
+    names = [each["subject"] for each in found]
     assert names[:3] == ["etcd-0"] * 3
     assert "client CA" in names[3] and "peer CA" in names[4]
-    assert found[3].needed_by == "users of the CA bundle of server, client"
-    assert found[4].needed_by == "users of the CA bundle of peer, client"
+    assert found[3]["needed-by"] == "users of the CA bundle of server, client"
+    assert found[4]["needed-by"] == "users of the CA bundle of peer, client"
 
 
 def test_records_have_usages_names_and_renewal(disk):
     now = time.time()
-    server, _, client, client_ca, _ = inventory.records(inventory.read(disk), now)
+    server, _, client, client_ca, _ = inventory.read(disk, now)
     assert server["usages"] == ["server", "client"] and client["usages"] == ["client"]
     assert client_ca["usages"] == ["sign"] and client_ca["renewed"] == ""
     assert set(server["sans"]) == {"10.0.0.1", "etcd-0", "127.0.0.1"}
@@ -53,27 +60,21 @@ def test_records_have_usages_names_and_renewal(disk):
     assert server["renewed"] == wording.format_time(renewal.due_at(facts))
 
 
-def test_rows_fill_every_column(disk):
-    rows = inventory.rows(inventory.read(disk), time.time())
-    assert {len(row) for row in rows} == {len(inventory.COLUMNS)}
-    assert all(cell for row in rows for cell in row)
-
-
-def test_table_fits_a_terminal(disk):
-    table = formatting.format_table(
-        inventory.COLUMNS, inventory.rows(inventory.read(disk), time.time())
-    )
-    assert max(map(len, table.splitlines())) <= 120
+def test_table_fills_every_cell_and_fits_a_terminal(disk):
+    lines = certificates.list_certificates(disk).text.splitlines()
+    assert max(map(len, lines)) <= 120
+    rows = [line.strip("|").split("|") for line in lines if line.startswith("|")]
+    assert len(rows) == 6 and all(cell.strip() for row in rows for cell in row)
 
 
 def test_expired_certificate_has_negative_days(disk):
-    server = inventory.read(disk)[0]
-    assert server.days(server.details.not_after + DAY / 2) == -1
-    assert server.days(server.details.not_after - DAY / 2) == 0
+    expiry = disk.load("server").not_after
+    assert inventory.read(disk, expiry + DAY / 2)[0]["days"] == -1
+    assert inventory.read(disk, expiry - DAY / 2)[0]["days"] == 0
 
 
 def test_empty_store_lists_nothing(tmp_path):
-    assert inventory.read(store.Store(tmp_path, owner=None)) == []
+    assert inventory.read(store.Store(tmp_path, owner=None), time.time()) == []
 
 
 def test_facts_record_the_chain_validity(disk):
