@@ -19,7 +19,7 @@ from backup.pitr.archive import Segment
 from backup.remote.error_map import RemoteError
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Iterable, Sequence
 
     from backup.catalog.signing import Keys
     from backup.pitr.archive import Archive
@@ -31,11 +31,16 @@ _KIND = "index"
 
 
 def file_name(segment: Segment) -> str:
-    """Return the name of the file that a standby polls while this is its newest segment.
-
-    So an index is written under the name for each of its segments.
-    """
+    """Return the name of the file that a standby polls while this is its newest segment."""
     return f"index-{int(segment.ended // 3600) % _HOURS}.json"
+
+
+def list_file_names(oldest_first: Sequence[Segment]) -> list[str]:
+    """Return the names under which to write an index of these segments.
+
+    The newest comes first, because a store may refuse to overwrite the others.
+    """
+    return list(dict.fromkeys(map(file_name, reversed(oldest_first))))
 
 
 def render(segments: Iterable[Segment], keys: Keys) -> bytes:

@@ -47,7 +47,7 @@ class RecordingUploader:
         path = local.with_name("index.json")  # The uploader is fast only within one folder.
         try:
             path.write_bytes(index.render(self._newest, self._keys))
-            for each in set(map(index.file_name, self._newest)):
+            for each in index.list_file_names(self._newest):
                 self._uploader.put(path, each)
         except (RemoteError, OSError) as error:
             log.warning("Cannot write the archive's index, so standbys list instead: %s", error)

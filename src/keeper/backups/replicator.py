@@ -364,7 +364,7 @@ class SegmentCopier:
         if config.export_fingerprint and self._newest != before:
             content = index.render(self._newest, config.signing_keys())
             try:
-                for name in set(map(index.file_name, self._newest)):
+                for name in index.list_file_names(self._newest):
                     Archive(remote, config.folder).remote.put_bytes(name, content)
             except RemoteError as error:
                 log.debug("Cannot write the archive's index on the secondary remote: %s", error)
