@@ -1,4 +1,4 @@
-"""What a primary and its standby ask of the remote, with a small and with a large archive.
+"""What a primary and its standby ask of the remote, with and without writes.
 
 A real member, archiver and standby do one hour's work at the default intervals, without the waits.
 The database is tiny, so that the snapshots do not hide the listings. The archive's older segments
@@ -14,7 +14,7 @@ import pathlib
 import statistics
 import tempfile
 import time
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 from unittest import mock
 
 import archive_site
@@ -22,7 +22,7 @@ import backup_parts as parts
 from msgspec import structs
 
 from backup.catalog import write_access
-from backup.catalog.owner import Heartbeat
+from backup.catalog.owner import FolderOwner, Heartbeat
 from backup.continuity.assessment import Stored, assess
 from backup.pitr import archive, journal
 from backup.standby import updates
@@ -34,8 +34,9 @@ from benchmarks.support import counted_store
 from benchmarks.support.counted_store import BYTES
 from benchmarks.support.figures import MIB, Benchmark, Figure, log
 from functional import signing
+from keeper.archiver import policy as archiver_policy
 from keeper.archiver.start import Base
-from keeper.backups import verifier
+from keeper.backups import retention, verifier
 from keeper.backups.retention import ArchivePruner
 from keeper.standby import primary as primary_link
 from machine import processes, waiting
@@ -45,11 +46,34 @@ if TYPE_CHECKING:
 
 _SMALL, _LARGE = 600, 60_000
 _INTERVAL = 10  # seconds between segments
-_HOUR, _HOURS_PER_MONTH = 3600, 720
+_HOUR, _HOURS_PER_MONTH, _WEEK = 3600, 720, 7 * 86400
 _POLLS_PER_MINUTE = 12
 _UNITS = 3
 _CPU = "cpu"
+_MILLIONS = "million requests"
 _Cost = dict[str, float]
+
+
+class _Load(NamedTuple):
+    """What a primary does.
+
+    Attributes:
+        segments: the size of its archive.
+        interval: the seconds between its segments.
+        backups: per hour.
+        standby: it has exported credentials for a standby.
+    """
+
+    segments: int
+    interval: float = _INTERVAL
+    backups: float = 1
+    standby: bool = False
+
+    @classmethod
+    def idle(cls, *, standby: bool) -> _Load:
+        """Return the load without writes. An empty segment takes the requests of any other."""
+        interval = archiver_policy.IDLE_INTERVAL if standby else archiver_policy.QUIET_INTERVAL
+        return cls(int(_WEEK / interval), interval, 1 / 24, standby)
 
 
 def _cpu_seconds() -> float:
@@ -58,24 +82,26 @@ def _cpu_seconds() -> float:
 
 
 class _Run:
-    """A primary whose archive has `count` segments."""
+    """A primary under a load."""
 
-    def __init__(self, site: archive_site.Site, store: counted_store.Store, count: int):
-        self._site, self._totals, self._count = site, store.totals, count
+    def __init__(self, site: archive_site.Site, store: counted_store.Store, load: _Load):
+        self._site, self._store, self._load = site, store, load
         self._journal = journal.FILE.inside(site.folder).path
         self._documents = Documents(site.remote, archive_site.FOLDER, site.keys)
         self._began, cluster = time.time(), site.online.status().cluster_id
         folder = f"{archive_site.FOLDER}/{archive.FOLDER}"
         digest = hashlib.sha256(b"x").hexdigest()[:32]
-        for number in reversed(range(count)):
-            at = self._began - (number + 1) * _INTERVAL
-            old = archive.Segment(cluster, 2, 1, at - _INTERVAL, at, digest)
+        for number in reversed(range(load.segments)):
+            at = self._began - (number + 1) * load.interval
+            old = archive.Segment(cluster, 2, 1, at - load.interval, at, digest)
             store.objects[f"{folder}/{old.signed(site.keys, at).name}"] = b"x", at
-        site.config = structs.replace(site.config, export_fingerprint="export")
+        site.config = structs.replace(site.config, export_fingerprint="export" * load.standby)
         site.online.put("/first", "x")
         self._documents.write_notice(Notice("export", sequence=1))
         update = updates.Update(1, "export", site.keys, _INTERVAL, "", (), os.urandom(1000))
         updates.upload(site.remote.child(archive_site.FOLDER), update)
+        site.catalog.write_owner(FolderOwner("etcd", "model", "uuid", f"{cluster:x}", "token"))
+        self._oldest = site.back_up(verified=True)
         site.archiving.ensure(
             structs.replace(site.config, archive_interval=0.01),
             Base.from_manifest(site.back_up(verified=True)),
@@ -94,19 +120,20 @@ class _Run:
 
     def _charge(self, cost: _Cost, work: Callable[[], object], times: float = 1) -> None:
         """Do the work once, and add `times` its cost."""
-        before, cpu = self._totals.copy(), _cpu_seconds()
+        before, cpu = self._store.totals.copy(), _cpu_seconds()
         work()
-        for kind, amount in {**(self._totals - before), _CPU: _cpu_seconds() - cpu}.items():
+        used = {**(self._store.totals - before), _CPU: _cpu_seconds() - cpu}
+        for kind, amount in used.items():
             cost[kind] = cost.get(kind, 0) + times * amount
 
     def primary_hour(self) -> _Cost:
         """Return the cost of one hour of archiving, backup, verification and pruning."""
-        site, cost = self._site, _Cost()
+        site, load, cost = self._site, self._load, _Cost()
         catalog = site.config.catalog(site.remote, site.folder / "manifests")
         listing, pruner = catalog.read(), ArchivePruner(self._journal)
 
-        def prune(retention: float) -> None:
-            config = structs.replace(site.config, archive_retention=retention)
+        def prune(period: float) -> None:
+            config = structs.replace(site.config, archive_retention=period)
             pruner.prune(
                 config, assess(Stored(config.folder, listing), config.claimant), site.remote
             )
@@ -120,26 +147,44 @@ class _Run:
             assert done.archive_verified_at
 
         # This pruning lists the archive. Count the hour's share, if later ones reuse the listing.
-        lifetime = journal.listing_lifetime(self._count)
+        lifetime = journal.listing_lifetime(load.segments)
         self._charge(cost, lambda: prune(0), lifetime and _HOUR / lifetime)
-        for _ in range(_HOUR // _INTERVAL):
+        count = int(_HOUR / load.interval)
+        for _ in range(count):
             self._charge(cost, self._archive_write)
-        self._charge(cost, back_up)
-        listing, cutoff = catalog.read(), self._began - self._count * _INTERVAL + _HOUR
+        self._charge(cost, back_up, load.backups)
+        listing, cutoff = catalog.read(), self._began - load.segments * load.interval + _HOUR
         self._charge(cost, lambda: prune(time.time() - cutoff))
-        assert abs(cost["DELETE"] - _HOUR // _INTERVAL) < 10
+        assert abs(cost["DELETE"] - count) < 10
+
+        def delete_backup() -> None:
+            assert retention.delete_backups(catalog, listing, {self._oldest.id})[0]
+
+        self._charge(cost, delete_backup, load.backups)
+        self._charge(cost, lambda: catalog.delete_leftovers(()))
         return cost
 
     def add_checks(self, cost: _Cost) -> None:
         """Add an hour of the primary's periodic checks. Each is done once and multiplied."""
-        site = self._site
+        site, load, objects = self._site, self._load, self._store.objects
         site.archiving.close()  # Its uploads would be multiplied too.
         catalog = site.config.catalog(site.remote, site.folder / "manifests")
-        self._charge(cost, catalog.read, 30 + 12 * (_UNITS - 1))  # The elected unit lists most.
         beat = Heartbeat(time.time(), write_access.HEARTBEAT)
+
+        def read() -> None:
+            catalog.read(heartbeat=False)
+
+        # A backup makes the elected unit list three more times, and every unit downloads its
+        # manifest once before that is cached, and once after.
+        objects.update({key: (content, at - _HOUR) for key, (content, at) in objects.items()})
         self._charge(cost, lambda: catalog.write_heartbeat(beat), _HOUR / write_access.HEARTBEAT)
-        checks = _UNITS * _HOUR / primary_link.POLL_INTERVAL
-        self._charge(cost, self._documents.read_promotion, checks)
+        read()
+        self._charge(cost, read, 30 + 12 * (_UNITS - 1))  # The elected unit lists most.
+        site.back_up()
+        self._charge(cost, read, (3 + _UNITS) * load.backups)
+        if load.standby:
+            checks = _UNITS * _HOUR / primary_link.POLL_INTERVAL
+            self._charge(cost, self._documents.read_promotion, checks)
 
     def standby_poll(self) -> _Cost:
         """Return the mean cost of a poll during a minute, as the median of three minutes."""
@@ -166,7 +211,8 @@ class _Run:
         return _median(minutes)
 
 
-def _measure_with(count: int) -> tuple[_Cost, _Cost]:
+def _measure_with(load: _Load, *, polls: bool = False) -> tuple[_Cost, _Cost]:
+    """Return the cost of a primary's hour and, with `polls`, that of a standby's poll."""
     with contextlib.ExitStack() as stack:
         path = f"{parts.DEBIAN_RCLONE.parent}:{os.environ['PATH']}"
         stack.enter_context(mock.patch.object(processes, "PATH", path))
@@ -174,15 +220,16 @@ def _measure_with(count: int) -> tuple[_Cost, _Cost]:
         store = stack.enter_context(counted_store.serve())
         site = archive_site.Site(folder, signing.Authority(folder / "ca"), store.remote)
         stack.callback(site.close)
-        run = _Run(site, store, count)
-        hour, poll = run.primary_hour(), run.standby_poll()
+        run = _Run(site, store, load)
+        hour, poll = run.primary_hour(), run.standby_poll() if polls else {}
         run.add_checks(hour)
-        log(f"With {count} segments: an hour {hour}, a poll {poll}")
+        log(f"{load}: an hour {hour}, a poll {poll}")
         return hour, poll
 
 
 def _measure_medians(count: int) -> tuple[_Cost, _Cost]:
-    hours, polls = zip(*(_measure_with(count) for _ in range(3)), strict=True)
+    load = _Load(count, standby=True)
+    hours, polls = zip(*(_measure_with(load, polls=True) for _ in range(3)), strict=True)
     return _median(hours), _median(polls)
 
 
@@ -210,14 +257,23 @@ def measure() -> Iterator[Figure]:
     yield Figure(
         f"CPU time of a standby's poll {size}", poll[_CPU], small_poll[_CPU], 1.2, "s", against
     )
-    for who, cost, times in (
-        ("a primary of three units", hour, _HOURS_PER_MONTH),
-        ("one standby unit", poll, _HOURS_PER_MONTH * 60 * _POLLS_PER_MINUTE),
+    alone, idle, idle_with_standby = (
+        _measure_with(load)[0]
+        for load in (_Load(_LARGE), _Load.idle(standby=False), _Load.idle(standby=True))
+    )
+    polls = 60 * _POLLS_PER_MINUTE
+    for who, cost, times, goal in (
+        ("three units with steady writes", alone, 1, 0.9),
+        ("three units without writes", idle, 1, 0.1),
+        ("a standby's primary with steady writes", hour, 1, 0.9),
+        ("a standby's primary without writes", idle_with_standby, 1, 0.1),
+        ("one standby unit", poll, polls, None),
     ):
-        for kinds in (("PUT", "LIST"), ("GET", "HEAD", "DELETE")):
-            count = times * sum(cost.get(kind, 0) for kind in kinds) / 1e6
-            yield Figure(f"A month of {who}: {', '.join(kinds)}", count, unit="million requests")
-        yield Figure(f"A month of {who}: traffic", times * cost[BYTES] / MIB / 1024, unit="GiB")
+        name, scale = f"A month of {who}", times * _HOURS_PER_MONTH
+        dear = cost.get("PUT", 0) + cost.get("LIST", 0)
+        yield Figure(name, scale * _requests(cost) / 1e6, goal, goal and 1, _MILLIONS, "goal")
+        yield Figure(f"{name}: only PUT and LIST", scale * dear / 1e6, unit=_MILLIONS)
+        yield Figure(f"{name}: traffic", scale * cost[BYTES] / MIB / 1024, unit="GiB")
 
 
 BENCHMARKS = (

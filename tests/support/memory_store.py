@@ -32,6 +32,7 @@ class Store:
         locked: objects whose names contain one of these strings cannot be deleted.
         frozen: objects with these full names cannot be overwritten.
         refused: the names for which a delete was refused.
+        downloads: the names that `get_listed` was asked for.
     """
 
     location = "store"
@@ -43,6 +44,7 @@ class Store:
         self.locked: list[str] = []
         self.frozen: list[str] = []
         self.refused: list[str] = []
+        self.downloads: list[str] = []
         self._place = ""
 
     def child(self, folder: str) -> Store:
@@ -82,8 +84,11 @@ class Store:
         for entry in self.list(prefix):
             on_entry(entry)
 
-    def mirror(self, _: str, local: pathlib.Path, *__: object) -> None:
-        for entry in self.list():
+    def get_listed(
+        self, listed: Sequence[lsjson.RemoteObject], local: pathlib.Path, _: int
+    ) -> None:
+        for entry in listed:
+            self.downloads.append(entry.name)
             (local / entry.name).write_bytes(self.objects[self._place + entry.name])
 
     def get(self, name: str, local: pathlib.Path, **_: object) -> None:

@@ -17,8 +17,6 @@ if TYPE_CHECKING:
 
     from backup.remote.lsjson import RemoteObject
 
-PATTERN = ".[0-9]*-??????.json"
-"""What an edition has instead of `.json`, as an rclone filter."""
 _NAME = re.compile(r"([^/.]+)\.([0-9]{1,9})-[0-9a-f]{6}\.json")
 _LAST = 999_999_999
 

@@ -12,6 +12,7 @@ are ordered by generation and revision, so a wrong clock cannot reorder them.
 from __future__ import annotations
 
 import contextlib
+import hashlib
 import pathlib
 import tempfile
 import time
@@ -34,10 +35,11 @@ from values.invalid import quote
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Sequence
 
-_ID = "????????T??????Z-g*-r*-??????"  # a backup ID as an rclone filter pattern
-_OWNER_FILES = (*listing.DOCUMENTS, catalog_owner.HEARTBEAT_FILE)
-_EDITIONS = [name.removesuffix(".json") + editions.PATTERN for name in (*listing.DOCUMENTS, _ID)]
-_METADATA_FILES = f"{{{','.join((*_OWNER_FILES, *_EDITIONS))},{_ID}.json,{_ID}{pins.SUFFIX}}}"
+    from backup.remote.lsjson import RemoteObject
+
+# Seconds by which an object must be older than the newest one before it is cached. A store's times
+# are coarse, so until then it could be overwritten with no change in the listing.
+_SETTLED = 60.0
 _SLOW_HEARTBEAT = 3600.0  # seconds between two heartbeats on a store that keeps each of them
 _OLD_DELETES = 5  # superseded objects that one write tries to delete; they may all be locked
 
@@ -58,6 +60,14 @@ def folder(
             )
         return cluster_name
     return f"{model}-{model_uuid[:8]}/{application}"
+
+
+def _is_document(name: str) -> bool:
+    """Return whether an object is a manifest, a pin, a record of the folder, or an edition."""
+    plain = next(iter(editions.group([name])), name)
+    backup_id = plain.removesuffix(pins.SUFFIX if plain.endswith(pins.SUFFIX) else ".json")
+    of_backup = backup_id != plain and backup_manifest.ID.fullmatch(backup_id)
+    return bool(of_backup) or plain in (*listing.DOCUMENTS, catalog_owner.HEARTBEAT_FILE)
 
 
 class Catalog:
@@ -85,37 +95,52 @@ class Catalog:
         self._cache = cache
         self._keys = keys
 
-    def read(self) -> Listing:
-        """List the backups. A damaged backup is reported, and does not hide the others."""
+    def read(self, *, heartbeat: bool = True) -> Listing:
+        """List the backups. A damaged backup is reported, and does not hide the others.
+
+        Without `heartbeat`, only the time of its upload is known, which saves its download.
+        """
         entries = self._snapshots.list()
         if not entries:
             return Listing((), listed_at=time.time())
+        skipped = "" if heartbeat else catalog_owner.HEARTBEAT_FILE
+        wanted = [e for e in entries if _is_document(e.name) and e.name != skipped]
         # Create a temporary directory only if there is no cache, because /tmp may be full.
         with contextlib.ExitStack() as scratch:
             cache = self._cache or pathlib.Path(
                 scratch.enter_context(tempfile.TemporaryDirectory(prefix="etcd-catalog-"))
             )
             cache.mkdir(mode=0o700, parents=True, exist_ok=True)
-            # Keep the cache private, because `mirror` makes its `objects` subdirectory
-            # world-writable.
-            cache.chmod(0o700)
-            folder = cache / "objects"
-            folder.mkdir(exist_ok=True)
-            # Remove these files from the cache to force a download. Otherwise rclone could miss a
-            # change: the new file may have the same size, and some stores report no modification
-            # time.
-            for name in _OWNER_FILES:
-                files.remove(folder / name)
-            self._snapshots.mirror(_METADATA_FILES, folder, backup_manifest.MAX_BYTES, entries)
-            names = {entry.name for entry in entries}
-            texts: dict[str, str] = {}
-            for path in folder.iterdir():
-                text = listing.read_cached(path) if path.name in names else None
-                if text is None:
-                    files.remove(path)
-                else:
-                    texts[path.name] = text
+            cache.chmod(0o700)  # `get_listed` makes the subdirectory world-writable
+            store_time = max(entry.modified for entry in entries)
+            texts = self._download(wanted, cache / "objects", store_time - _SETTLED)
         return listing.build_listing(entries, texts, time.time(), self._keys)
+
+    def _download(
+        self, entries: Sequence[RemoteObject], cache: pathlib.Path, settled: float
+    ) -> dict[str, str]:
+        """Return the texts that can be read, by name. Cache those from before the time `settled`.
+
+        A cached file's name has a hash of the remote's settings and of the object's listed size
+        and time, so it is used only while none of them changes.
+        """
+        place = structs.replace(self._snapshots.settings, bandwidth="").fingerprint
+        paths = {each: cache / each.name for each in entries}
+        for each in (each for each in entries if 0 < each.modified < settled):
+            version = f"{place} {each.key} {each.size} {each.modified}".encode()
+            paths[each] = cache / f"{each.name}-{hashlib.sha256(version).hexdigest()[:16]}"
+        cache.mkdir(exist_ok=True)
+        sizes = {path: each.size for each, path in paths.items() if path.name != each.name}
+        for path in cache.iterdir():
+            if sizes.get(path) != path.lstat().st_size:  # A power cut can leave a file empty.
+                files.remove(path)
+        missing = [each for each, path in paths.items() if not path.exists()]
+        self._snapshots.get_listed(missing, cache, backup_manifest.MAX_BYTES)
+        for each in missing:
+            with contextlib.suppress(FileNotFoundError):
+                (cache / each.name).rename(paths[each])
+        texts = {each.name: listing.read_cached(path) for each, path in paths.items()}
+        return {name: text for name, text in texts.items() if text is not None}
 
     def check_passphrases(self, known: Collection[str]) -> None:
         """Check that the remote's passphrases can take the place of those with the `known` keys.

@@ -96,7 +96,7 @@ class Objects(Process):
                 count += 1
                 on_entry(self._decode(entry))
 
-        command = [*_LIST, "--recursive", self._path(prefix)]
+        command = [*_LIST, *self._no_head, "--recursive", self._path(prefix)]
         try:
             timeout = remote_process.REQUEST_TIMEOUT * 4
             self._run(command, timeout=timeout, check=progress, on_line=on_line)
@@ -113,20 +113,25 @@ class Objects(Process):
         return _read_names(listed)
 
     def _list_keys(self, folder: str) -> set[str]:
-        """Return the keys under which a folder may have objects, including "" for clear text."""
+        """Return the keys under which a folder has objects. The key of clear text is ""."""
+        keys: set[str] = set()
+
+        def on_line(line: bytes) -> None:
+            keys.update(map(encryption.read_folder_name, _read_names(line)))
+
+        command = ["lsf", *self._no_head, self._path(folder)]
         try:
-            listed = self._run(["lsf", "--dirs-only", self._path(folder)], timeout=BULK_TIMEOUT)
+            self._run(command, timeout=BULK_TIMEOUT, on_line=on_line)
         except RemoteError as error:
             if not error.folder_absent:
                 raise
-            listed = b""
-        return {"", *map(encryption.read_folder_name, _read_names(listed))}
+        return keys
 
     def _list(self, source: Sequence[str]) -> tuple[RemoteObject, ...]:
         try:
-            raw = self._run(
-                [*_LIST, *source], timeout=remote_process.REQUEST_TIMEOUT * 4, limit=_MAX_LISTING
-            )
+            command = [*_LIST, *self._no_head, *source]
+            timeout = remote_process.REQUEST_TIMEOUT * 4
+            raw = self._run(command, timeout=timeout, limit=_MAX_LISTING)
             stored = map(self._decode, lsjson.read(raw, _MAX_LISTING))
         except InputError as error:
             raise self._malformed_listing(error) from error
@@ -231,12 +236,20 @@ class Objects(Process):
         """
         keys = {""}
         if self.settings.passphrases.texts:
-            keys = keys.union(*map(self._list_keys, {name.rpartition("/")[0] for name in names}))
-        if stored := [encryption.stored_name(name, key) for name in names for key in sorted(keys)]:
-            listed = "\n".join(stored).encode()
-            self._run(
-                ["delete", *self._named_on_stdin(names), self._path("")], listed, BULK_TIMEOUT
-            )
+            folders = {name.rpartition("/")[0] for name in names}
+            keys = set[str]().union(*map(self._list_keys, folders))
+        stored = [encryption.stored_name(name, key) for name in names for key in sorted(keys)]
+        # With several keys, most of these names do not exist. Deleting them unseen would leave
+        # delete markers in a versioned bucket.
+        options = [*self._named_on_stdin(names), *(self._no_head if len(keys) == 1 else ())]
+        if not stored:
+            return
+        try:
+            command = ["delete", *options, self._path("")]
+            self._run(command, "\n".join(stored).encode(), BULK_TIMEOUT)
+        except RemoteError as error:
+            if error.kind is not error_map.Kind.NOT_FOUND:
+                raise
 
     def abort_uploads(self, older: float) -> None:
         """Abort unfinished multipart uploads on an S3 store.
@@ -280,6 +293,15 @@ class Objects(Process):
             "-",
             *(["--no-traverse", "--checkers", "8"] if by_name else []),
         ]
+
+    @property
+    def _no_head(self) -> Sequence[str]:
+        """The option that saves a HEAD request for a folder, and for each object that is named.
+
+        rclone then takes the path for a folder, and does not know the objects' sizes. A wrapper
+        such as `chunker` needs those, so only a remote that is itself S3 gets the option.
+        """
+        return ["--s3-no-head-object"] if self.settings.type == "s3" else []
 
     def _path(self, name: str) -> str:
         return join(self.settings.path, name)

@@ -36,7 +36,7 @@ from machine import files, writeback
 from machine.waiting import Backoff
 
 if TYPE_CHECKING:
-    from collections.abc import Generator, Sequence
+    from collections.abc import Collection, Generator, Sequence
 
     from backup.remote.lsjson import RemoteObject
 
@@ -44,7 +44,7 @@ Progress = Callable[[int, int], None]
 """Called about once a second with the bytes transferred and the total, or 0 if that is unknown."""
 _Run = Callable[[list[str]], object]
 _Download = Callable[[list[str], str], bool]
-# `mirror` fails once this many objects have sent more data than the caller allows.
+# `get_listed` fails once this many objects have sent more data than the caller allows.
 _MAX_OVERSIZED = 5
 _ATTEMPTS = 4  # consecutive download attempts without progress
 _MIN_PROGRESS = 1 << 20  # bytes that an attempt must download to count as progress
@@ -423,10 +423,12 @@ class Remote(Objects):
     def peek(self, name: str, limit: int) -> bytes:
         """Like `get_bytes`, but without listing the object's folder, which stores charge more for.
 
-        An empty result does not prove that the object is missing.
+        Neither an empty result nor an error proves that the object is missing.
         """
-        path = self._content_path(name, self._key)
-        return self._run(["cat", "--no-traverse", "--count", str(limit), path], key=self._key)
+        folder, _, leaf = name.rpartition("/")
+        command = ["cat", "--count", str(limit), *self._named_on_stdin([leaf]), *self._no_head]
+        source = self._content_path(f"{folder}/", self._key)
+        return self._run([*command, source], leaf.encode(), key=self._key)
 
     def check_visible(self) -> None:
         """Check that an empty listing really means that the folder is empty.
@@ -452,47 +454,44 @@ class Remote(Objects):
                 ) from error
             self.check()
 
-    def mirror(
-        self, pattern: str, local: pathlib.Path, largest: int, listed: Sequence[RemoteObject]
+    def get_listed(
+        self, listed: Sequence[RemoteObject], local: pathlib.Path, largest: int
     ) -> None:
-        """Copy the new and changed small objects of this folder to a local directory.
+        """Download some of the small objects that `list` has found in this folder.
 
         An object that cannot be read is skipped, but a failure that affects all objects raises an
         error. The timeout restarts with each object, because a folder may hold years of manifests.
 
         Args:
-            pattern: the names to copy, such as `*.json`. Subfolders are not searched.
-            local: the destination. It is made world-writable, so its parent must be private. Files
-                whose objects were deleted from the remote are not removed.
+            listed: the objects. None may be in a subfolder.
+            local: the destination. It is made world-writable, so its parent must be private.
             largest: objects of more bytes than this are skipped, whatever size the listing shows.
-            listed: the result of `list`, which tells the keys that are in use.
         """
-        # An object may exist under two keys, so copy from the key that was used last at the end.
-        newest = {each.key: each for each in sorted(listed, key=lambda each: each.recency)}
-        for entry in sorted(newest.values(), key=lambda each: each.recency):
-            if entry.is_readable:
-                self._mirror_key(pattern, local, largest, entry.key)
-        unreadable = {each.name for each in listed if not each.is_readable}
-        for name in unreadable.intersection(os.listdir(local)):
-            files.remove(local / name)
+        usable = [each for each in listed if each.is_readable and each.size <= largest]
+        for key in sorted({each.key for each in usable}):
+            self._get_listed(
+                {each.name for each in usable if each.key == key}, local, largest, key
+            )
 
-    def _mirror_key(self, pattern: str, local: pathlib.Path, largest: int, key: str) -> None:
-        oversized: list[str] = []
-        while len(oversized) < _MAX_OVERSIZED:
-            command = ["copy", "--max-depth", "1", "--max-size", str(largest), *_NO_MD5]
-            command += ["--use-server-modtime", "--transfers", "8", "--checkers", "8"]
-            for name in oversized:
-                command += ["--filter", f"- /{name}"]
-            command += ["--filter", f"+ /{pattern}", "--filter", "- *"]
+    def _get_listed(self, names: set[str], local: pathlib.Path, largest: int, key: str) -> None:
+        options = ["--max-depth", "1", "--use-server-modtime", "--files-from-raw", "-"]
+        for _ in range(_MAX_OVERSIZED):
             try:
-                too_large = self._mirror(command, local, largest, key)
+                self._copy_down(options, names, local, key, lambda: _count_files(local, largest))
+            except _OversizedError as error:
+                names.discard(str(error))
+                continue
             except RemoteError as error:
-                if error.kind is not error_map.Kind.ARCHIVED:
+                damaged = error.kind is error_map.Kind.CORRUPT or self._may_be_damage(error)
+                # If the operator's `crypt` has names in clear, only this shows a wrong password.
+                crypt = self.settings.sections.get(self.settings.crypt_remote, {})
+                has_any = any(local.iterdir())
+                if damaged and crypt.get("filename_encryption") == "off" and not has_any:
+                    raise self._crypt_password_error() from error
+                archived = error.kind is error_map.Kind.ARCHIVED
+                if not (damaged or archived or _affects_only_some(error, local)):
                     raise
-                return  # rclone has copied the other objects
-            if not too_large:
-                return
-            oversized.append(too_large)
+            return
         raise RemoteError(
             error_map.Kind.CORRUPT,
             f"the download was aborted: {self.location} sent more data than its listing declared "
@@ -500,7 +499,7 @@ class Remote(Objects):
         )
 
     def get_all(self, names: Sequence[str], local: pathlib.Path, largest: int) -> None:
-        """Download the named objects of this folder in parallel. See `mirror` for the arguments.
+        """Download the named objects of this folder in parallel. See `get_listed` for arguments.
 
         The download times out only when no data arrives. If `local` already holds a file of more
         than `largest` bytes, the size limit is raised to that file's size.
@@ -516,14 +515,17 @@ class Remote(Objects):
             self._find_readable(missing[0])  # The caller would take it for damaged.
 
     def _get_all(self, names: Sequence[str], local: pathlib.Path, largest: int, key: str) -> None:
-        command = ["copy", "--transfers", "8", *_NO_MD5, *self._named_on_stdin(names)]
+        options = self._named_on_stdin(names)
         largest = max([largest, *(path.stat().st_size for path in local.iterdir())])
-        if names and (
-            too_large := self._mirror(command, local, largest, key, "\n".join(names).encode())
-        ):
-            raise RemoteError(
-                error_map.Kind.CORRUPT, f"{too_large} on {self.location} is larger than expected"
-            )
+        try:
+            self._copy_down(options, names, local, key, lambda: _check_sizes(local, largest))
+        except _OversizedError as error:
+            message = f"{error} on {self.location} is larger than expected"
+            raise RemoteError(error_map.Kind.CORRUPT, message) from error
+        except RemoteError as error:
+            # A segment is large enough for its connection to drop, so the caller must judge that.
+            if not _affects_only_some(error, local):
+                raise
 
     def put_all(self, names: Sequence[str], local: pathlib.Path) -> None:
         """Upload the named files to this folder, in parallel unless the remote is a local folder.
@@ -549,54 +551,37 @@ class Remote(Objects):
                 key=self._key,
             )
 
-    def _mirror(
-        self, command: list[str], local: pathlib.Path, largest: int, key: str, data: bytes = b""
-    ) -> str:
-        """Run one rclone copy command that downloads objects to `local`.
-
-        If an object is larger than `largest` bytes, abort the copy and return that object's name.
-        Otherwise return "".
-        """
-
-        def check() -> int:
-            size = _check_sizes(local, largest)
-            # Measure progress in bytes if the caller listed the objects' names in `data`.
-            # Otherwise measure it as the number of downloaded files.
-            return size if data else len(os.listdir(local))
-
+    def _copy_down(
+        self,
+        options: Sequence[str],
+        names: Collection[str],
+        local: pathlib.Path,
+        key: str,
+        progress: Callable[[], int],
+    ) -> None:
+        """Download objects in one run of rclone, which times out if `progress` stays the same."""
+        if not names:
+            return
+        command = ["copy", "--transfers", "8", *_NO_MD5, *self._no_head, *options]
         try:
             with files.open_directory(local) as folder:
                 os.fchmod(folder, 0o777)
                 self._run(
                     [*command, self._content_path("", key), remote_process.fd_path(folder)],
-                    data,
+                    "\n".join(names).encode(),
                     timeout=remote_process.REQUEST_TIMEOUT * 4,
-                    check=check,
+                    check=progress,
                     descriptors=(folder,),
                     key=key,
                 )
-        except _OversizedError as error:
-            return str(error)
         except RemoteError as error:
-            if error.kind is error_map.Kind.FULL:
-                raise RemoteError(
-                    error.kind,
-                    f"cannot read {self.location}: this unit's disk is full, or the remote's "
-                    "quota is used up",
-                ) from error
-            # A segment is large enough for its connection to drop, so its caller must judge that.
-            damaged = not data and self._may_be_damage(error)
-            damaged = damaged or error.kind is error_map.Kind.CORRUPT
-            # If the operator's `crypt` leaves names in clear, only this shows a wrong password.
-            crypt = self.settings.sections.get(self.settings.crypt_remote, {})
-            clear_names = crypt.get("filename_encryption") == "off"
-            if damaged and clear_names and not data and not any(local.iterdir()):
-                raise self._crypt_password_error() from error
-            # Ignore failures that affect only some of the objects.
-            some = damaged or error.kind is error_map.Kind.NOT_FOUND
-            if not some and not (error.protected and any(local.iterdir())):
+            if error.kind is not error_map.Kind.FULL:
                 raise
-        return ""
+            raise RemoteError(
+                error.kind,
+                f"cannot read {self.location}: this unit's disk is full, or the remote's quota is "
+                "used up",
+            ) from error
 
     def _content_path(self, name: str, key: str, crypt: str = encryption.READER) -> str:
         """Return the path through which rclone reads or writes an object's content.
@@ -608,6 +593,18 @@ class Remote(Objects):
 
 class _OversizedError(Exception):
     """An object sent more data than the caller allows. The message is the object's name."""
+
+
+def _affects_only_some(error: RemoteError, local: pathlib.Path) -> bool:
+    """Return whether rclone has downloaded the other objects to `local`, despite an error."""
+    some = error.kind in (error_map.Kind.CORRUPT, error_map.Kind.NOT_FOUND)
+    return some or (error.protected and any(local.iterdir()))
+
+
+def _count_files(folder: pathlib.Path, largest: int) -> int:
+    """Like `_check_sizes`, but return the number of files."""
+    _check_sizes(folder, largest)
+    return len(os.listdir(folder))
 
 
 def _check_sizes(folder: pathlib.Path, largest: int) -> int:

@@ -68,7 +68,8 @@ class Documents:
 
     def read_promotion(self) -> Order | None:
         """Return the record of a promotion, or None if no standby was promoted."""
-        return self._read("promoted", _PROMOTION)
+        # Every unit of a primary polls this. A listing shows in one request that there is none.
+        return self._read("promoted", _PROMOTION) if self._remote.find(ORDER_FILE) else None
 
     def write_promotion(self, order: Order) -> None:
         """Record a promotion, which makes the primary stop."""

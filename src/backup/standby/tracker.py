@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 QUIET_PERIOD = 90.0
 """Seconds, plus two archive intervals, without news in the index before the archive is listed.
 
-Even an idle primary uploads a segment every minute.
+Even an idle primary of a standby uploads a segment every minute.
 """
 _DOUBT_INTERVAL = 60.0  # seconds between listings while the mirror is incomplete
 

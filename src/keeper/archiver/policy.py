@@ -13,6 +13,8 @@ from keeper.archiver.start import MAX_LAG_REVISIONS
 
 QUEUED_REVISIONS = 128  # etcd queues this many for a slow watch, and must load the rest again
 IDLE_INTERVAL = 60.0  # without changes, after which an empty segment records that fact
+_QUIET_AFTER = 3600.0  # without changes, after which `QUIET_INTERVAL` applies instead
+QUIET_INTERVAL = 300.0
 _LAG_CHECK = 1.0  # between two checks of the watch's lag
 _BACKLOG_CHECK = 5.0  # between two measurements of what a slow watch has missed
 _SEGMENT_SIZE = 16 << 20  # uncompressed bytes at which a segment is finished
@@ -35,6 +37,7 @@ class Progress(msgspec.Struct, frozen=True):
         catching_up_from: the revision from which the watch is catching up, or 0.
         excused_until: the Unix time, in nanoseconds, before which the watch's lag does not count.
         opened_at: when the open segment was started, on the monotonic clock.
+        changed_at: likewise, when the archiver started or last finished a segment with changes.
         checked_at: likewise, the last `CheckLag`. `measured_at` is the last with `measure`.
         final: the cluster's revision when the archiver noticed the request to stop, or 0.
     """
@@ -50,6 +53,7 @@ class Progress(msgspec.Struct, frozen=True):
     catching_up_from: int = 0
     excused_until: int = 0
     opened_at: float = 0.0
+    changed_at: float = 0.0
     checked_at: float = 0.0
     measured_at: float = 0.0
     final: int = 0
@@ -61,6 +65,7 @@ class WatchView(msgspec.Struct, frozen=True):
     Attributes:
         uptime: the monotonic clock.
         interval: the configured time between segments.
+        has_standby: a standby may follow the archive. It takes silence for a fault.
         received: the last revision that the watch has delivered.
         size: the uncompressed bytes in the open segment.
         polled: the cluster's revision at the last poll.
@@ -71,6 +76,7 @@ class WatchView(msgspec.Struct, frozen=True):
 
     uptime: float
     interval: float
+    has_standby: bool
     progress: Progress
     received: int
     size: int
@@ -144,6 +150,7 @@ def _is_due(view: WatchView) -> bool:
     progress = view.progress
     age = view.uptime - progress.opened_at
     if view.received == progress.last and not progress.header_due:
-        return age >= max(IDLE_INTERVAL, view.interval)
+        quiet = view.uptime - progress.changed_at > _QUIET_AFTER and not view.has_standby
+        return age >= max(QUIET_INTERVAL if quiet else IDLE_INTERVAL, view.interval)
     interval = view.interval + (_LEASE_DELAY if view.leases_behind else 0.0)
     return age >= (max(_BACKLOG_INTERVAL, interval) if view.uploading else interval)

@@ -119,7 +119,8 @@ class Archiver:
         )
         self.reporter = Reporter(status, self._spool, publish)
         self._stopping = threading.Event()
-        self._progress = Progress(auth.AuthState(base.auth_revision, base.auth_enabled))
+        known = auth.AuthState(base.auth_revision, base.auth_enabled)
+        self._progress = Progress(known, changed_at=host.clock.monotonic())
         self._stamp = source.UNKNOWN
         self._unwritten = False  # a segment is open, so changes may not be in the spool yet
 
@@ -264,6 +265,7 @@ class Archiver:
         return WatchView(
             uptime=self._host.clock.monotonic(),
             interval=self._config.archive_interval,
+            has_standby=bool(self._config.export_fingerprint),
             progress=self._progress,
             received=writer.last,
             size=writer.size,
@@ -350,6 +352,7 @@ class Archiver:
             if self._stopping.is_set() or not self._leases.is_behind:
                 self._leases.wait()
             header = self._leases.move_to(header)
+            self._advance(changed_at=self._host.clock.monotonic())
         header, sha256 = writer.finish(header)
         seen = header.ended / 1e9 - _BATCH_DELAY  # later changes may still be unread
         if header.revision_readings:

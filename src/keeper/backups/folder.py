@@ -144,6 +144,11 @@ class BackupFolder:
     def _list(self) -> Listing:
         """List the folder. A full disk on this unit must not stop the backups."""
         try:
+            # The heartbeat's content matters only in a folder that is another application's.
+            if self.assessment and self.assessment.is_claimed:
+                listing = self._catalog.read(heartbeat=False)
+                if listing.owner == self._listing.owner:
+                    return listing
             return self._catalog.read()
         except RemoteError as error:
             other_disk = self.config.own_workdir / "manifests"

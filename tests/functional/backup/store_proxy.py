@@ -47,6 +47,7 @@ class StoreProxy:
         refusals: the requests to reject.
         ahead: seconds by which the store's clock is ahead of the real server's.
         seen: headers of all uploads, names in lower case.
+        methods: the HTTP method of each request.
         versioned: uploads are answered with a version ID, as in a bucket with versioning.
         google: `Accept-Encoding` is rewritten before the signature is checked, as Google does.
         archived: a pattern for the keys that are in Glacier: they are listed, but cannot be read.
@@ -59,6 +60,7 @@ class StoreProxy:
         self.refusals: list[Refusal] = []
         self.ahead = 0.0
         self.seen: list[dict[str, str]] = []
+        self.methods: list[str] = []
         self.versioned = False
         self.google = False
         self.archived = ""
@@ -174,6 +176,7 @@ class _Handler(http.server.BaseHTTPRequestHandler):
         if self.headers.get("Expect", "").lower() == "100-continue":
             headers.pop("Expect", None)
         body = self.rfile.read(int(self.headers.get("Content-Length") or 0))
+        self.proxy.methods.append(self.command)
         if self.command == "PUT":
             self.proxy.seen.append({k.lower(): v for k, v in headers.items()})
         refused = self.proxy.refusal(self.command, self.path)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from typing import TYPE_CHECKING
 from unittest import mock
 
@@ -12,9 +11,11 @@ import store_proxy
 from proxied_store import reach
 
 from backup.catalog.repository import Catalog
+from backup.catalog.signing import Keys
 from backup.remote import error_map, rclone
 from backup.remote import settings as remote_settings
 from backup.remote.error_map import RemoteError
+from backup.standby.documents import Documents
 from keeper.backups import retention
 from machine import processes
 from support import memory_store
@@ -36,23 +37,15 @@ def test_upload_and_download_work_with_opaque_etags(odd, bucket, tmp_path: pathl
     assert (tmp_path / "back").read_bytes() == content
 
 
-def test_mirror_skips_unchanged_files_with_opaque_etags(odd, bucket, tmp_path: pathlib.Path):
+def test_listed_objects_are_downloaded_with_opaque_etags(odd, bucket, tmp_path: pathlib.Path):
     odd.etags = True
     far = reach(odd, bucket)
-    far.put_bytes("a.json", b"{}")
-    far.put_bytes("b.json", b"{}")
+    for name in ("a.json", "b.json"):
+        far.put_bytes(name, b"{}")
     local = tmp_path / "local"
     local.mkdir()
-    far.mirror("*.json", local, 1000, far.list())
-    first = {path.name: path.stat().st_ino for path in local.iterdir()}
-    assert first.keys() == {"a.json", "b.json"}
-    listed = round(far.list()[0].modified * 1000) * 10**6
-    # The test server reports two different modification times.
-    os.utime(local / "a.json", ns=(listed, listed))
-    far.put_bytes("b.json", b"{ }")
-    far.mirror("*.json", local, 1000, far.list())
-    assert (local / "b.json").read_bytes() == b"{ }"
-    assert (local / "a.json").stat().st_ino == first["a.json"]
+    far.get_listed(far.list()[1:], local, 1000)
+    assert {path.name: path.read_bytes() for path in local.iterdir()} == {"b.json": b"{}"}
 
 
 def test_uploads_send_md5_for_object_lock(odd, bucket, tmp_path: pathlib.Path):
@@ -126,6 +119,19 @@ def old_backups(far: rclone.Remote, folder: pathlib.Path, count: int) -> list[st
     folder.chmod(0o755)  # rclone runs as nobody
     far.child("here/snapshots").put_all([path.name for path in folder.glob("*Z-g*")], folder)
     return [manifest.id for manifest in made]
+
+
+def test_polls_and_deletions_take_one_request_each(odd, bucket):
+    far = reach(odd, bucket)
+    far.put_bytes("here/index", b"x")
+    documents = Documents(far, "here", Keys())
+    odd.methods.clear()
+    assert len(far.list("here")) == 1
+    assert far.peek("here/index", 10) == b"x"
+    assert documents.read_promotion() is None
+    far.delete_all(["here/index", "here/missing"])
+    assert odd.methods == ["GET", "GET", "GET", "DELETE", "DELETE"]
+    assert far.list("here") == ()
 
 
 def test_bulk_delete_starts_few_rclone_processes(odd, bucket, tmp_path: pathlib.Path, monkeypatch):

@@ -88,7 +88,7 @@ def test_objects_of_every_passphrase_are_read_and_deleted(request, store, scratc
     )
     assert [remote.get_bytes(name).decode() for name in names] == names
     for download in (
-        lambda: remote.mirror("*.json", scratch, 100, listed),
+        lambda: remote.get_listed(listed, scratch, 100),
         lambda: remote.get_all(names, scratch, 100),
         lambda: [remote.get(name, scratch / name, size=6) for name in names],
     ):
@@ -114,7 +114,7 @@ def test_newest_counts_if_the_store_refuses_deletes(odd, bucket, stored, scratch
     make_older(stored())
     remote = parts.with_passphrase(reach(odd, bucket), NEW)
     remote.put_bytes("owner.json", b"newer")
-    remote.mirror("*.json", scratch, 100, listed := remote.list())
+    remote.get_listed(listed := remote.list(), scratch, 100)
     assert len(stored()) == 2 and [each.size for each in listed] == [5]
     assert (scratch / "owner.json").read_bytes() == remote.get_bytes("owner.json") == b"newer"
 
@@ -149,7 +149,7 @@ def test_damaged_object_hides_no_other(s3, stored, scratch, monkeypatch, keep):
     for name in ("a.json", "b.json"):
         remote.put_bytes(name, VALUE)
     stored()[0].write_bytes(stored()[0].read_bytes()[:keep])
-    remote.mirror("*.json", scratch, 100, remote.list())
+    remote.get_listed(remote.list(), scratch, 100)
     assert {path.name: path.read_bytes() for path in scratch.iterdir()} == {"b.json": VALUE}
     assert failure(remote.get, "a.json", scratch / "a", len(VALUE)).kind is Kind.CORRUPT
     assert failure(remote.get_bytes, "a.json").kind is Kind.CORRUPT
@@ -184,7 +184,7 @@ def own_crypt(s3: rclone.Remote, password: str, options: str = "") -> rclone.Rem
 def test_wrong_password_of_own_crypt_remote_is_named(s3, scratch, options):
     def read(password: str) -> None:
         folder = own_crypt(s3, password, options).child("production/snapshots")
-        folder.mirror("*.json", scratch, 100, folder.list())
+        folder.get_listed(folder.list(), scratch, 100)
 
     s3.put_bytes("production/snapshots/from-before-it-was-encrypted.json", VALUE)
     right = own_crypt(s3, OLD, options)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING
 
-from backup.catalog import listing
+from backup.catalog import listing, owner
 from backup.catalog.listing import Listing
 from backup.remote import lsjson
 from backup.remote.encryption import Encryption
@@ -78,7 +78,7 @@ def open_remote(settings: RemoteSettings, *_: object, **__: object) -> Remote:
     return Remote(CLOCK.world.buckets["copy" if settings.path == "s:copies" else "primary"])
 
 
-def read_catalog(catalog: Catalog) -> Listing:
+def read_catalog(catalog: Catalog, *, heartbeat: bool = True) -> Listing:
     """Do what `Catalog.read` does, without a copy of the manifests on disk."""
     folder = catalog.remote.child(listing.SNAPSHOTS)
     found = folder.read_all()
@@ -86,6 +86,8 @@ def read_catalog(catalog: Catalog) -> Listing:
         return Listing((), listed_at=time.time())
     entries = folder.describe_all(found)
     texts = {each.name: found[each.name][0].decode() for each in entries if each.is_readable}
+    if not heartbeat:
+        texts.pop(owner.HEARTBEAT_FILE, None)
     return listing.build_listing(entries, texts, time.time(), catalog._keys)
 
 

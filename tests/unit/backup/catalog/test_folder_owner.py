@@ -157,21 +157,49 @@ def test_invalid_owner_is_rejected(change):
         owner.FolderOwner.from_json(text)
 
 
-def test_new_owner_is_read_without_modification_times(
-    tmp_path,
-):
-    class Dateless(memory_store.Store):
-        """Skip files of the same size, as rclone does with WebDAV."""
+OWNER_PATH = "shared/snapshots/owner.json"
+HEIR = replace(THEIRS, token=THEIRS.token[::-1])  # Its record has the same size.
 
-        def mirror(self, _, local, *__):
-            for entry in self.list():
-                path = local / entry.name
-                if not path.exists() or path.stat().st_size != entry.size:
-                    path.write_bytes(self.get_bytes(entry.name))
 
-    store = Dateless()
+@pytest.fixture
+def cached(tmp_path):
+    """Return a store with an old owner file, and a catalog that has read it."""
+    store = memory_store.Store()
     folder = Catalog(store, "shared", tmp_path)  # type: ignore[arg-type]
-    heir = replace(THEIRS, model="store", token="thiers")
-    for claimed in (THEIRS, heir):
+    folder.write_owner(THEIRS)
+    folder.write_heartbeat(owner.Heartbeat(5000.0, 120.0))
+    store.times.update({OWNER_PATH: 1000.0, "shared/snapshots/heartbeat.json": 5001.0})
+    assert folder.read().owner == THEIRS
+    store.downloads.clear()
+    return store, folder
+
+
+def test_unchanged_folder_is_only_listed(cached):
+    store, folder = cached
+    found = folder.read(heartbeat=False)
+    assert (found.owner, found.heartbeat.at, store.downloads) == (THEIRS, 5001.0, [])
+    assert folder.read().heartbeat == owner.Heartbeat(5000.0, 120.0)
+
+
+def test_cache_is_not_used_for_other_settings(cached, tmp_path):
+    store, _ = cached
+    store.objects[OWNER_PATH] = HEIR.to_json().encode()
+    store.settings = replace(store.settings, path="/other")
+    assert Catalog(store, "shared", tmp_path).read().owner == HEIR
+
+
+def test_cached_file_that_lost_its_content_is_downloaded_again(cached, tmp_path):
+    for path in (tmp_path / "objects").iterdir():
+        path.write_bytes(b"")
+    assert cached[1].read().owner == THEIRS
+
+
+@pytest.mark.parametrize(
+    "times", [(0.0, 0.0), (5000.0, 5000.0), (1000.0, 1001.0)], ids=["none", "recent", "changed"]
+)
+def test_new_owner_of_the_same_size_is_read(cached, times):
+    store, folder = cached
+    for claimed, at in zip((THEIRS, HEIR), times, strict=True):
         folder.write_owner(claimed)
+        store.times[OWNER_PATH] = at
         assert folder.read().owner == claimed

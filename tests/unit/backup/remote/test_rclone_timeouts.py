@@ -59,15 +59,15 @@ def test_get_all_keeps_larger_existing_files(slow, tmp_path):
     assert {path.name for path in (tmp_path / "got").iterdir()} == {"larger", "segment"}
 
 
-def test_mirror_waits_while_objects_arrive(slow, tmp_path):
+def test_get_listed_waits_while_objects_arrive(slow, tmp_path):
     """Actions download all manifests, so a fixed timeout would block listing and restoring."""
-    slow('echo more >"$target/$part.json"').mirror("*.json", tmp_path / "got", 1000, LISTED)
+    slow('echo more >"$target/$part.json"').get_listed(LISTED, tmp_path / "got", 1000)
     assert len(list((tmp_path / "got").iterdir())) == 6
 
 
-def test_mirror_times_out_if_data_arrives_too_slowly(slow, tmp_path):
+def test_get_listed_times_out_if_data_arrives_too_slowly(slow, tmp_path):
     with pytest.raises(RemoteError, match="did not respond"):
-        slow('printf x >>"$target/a.json"').mirror("*.json", tmp_path / "got", 1000, LISTED)
+        slow('printf x >>"$target/a.json"').get_listed(LISTED, tmp_path / "got", 1000)
 
 
 def test_get_all_times_out_without_progress(slow, tmp_path):
@@ -83,19 +83,19 @@ def test_get_all_times_out_without_progress(slow, tmp_path):
         ("ExpiredToken: The provided token has expired", error_map.Kind.CREDENTIALS),
     ],
 )
-def test_mirror_fails_if_new_objects_are_unreadable(scripted, tmp_path, stderr, kind):
+def test_get_listed_fails_if_new_objects_are_unreadable(scripted, tmp_path, stderr, kind):
     """Otherwise the newest backup would silently be missing, and an older one restored."""
     (tmp_path / "got" / "a.json").write_text("read before")
     remote = scripted(f"#!/bin/sh\necho '{stderr}' >&2; exit 1")
     with pytest.raises(RemoteError) as refused:
-        remote.mirror("*.json", tmp_path / "got", 1000, LISTED)
+        remote.get_listed(LISTED, tmp_path / "got", 1000)
     assert refused.value.kind is kind
 
 
-def test_mirror_skips_one_forbidden_object(scripted, tmp_path):
+def test_get_listed_skips_one_forbidden_object(scripted, tmp_path):
     (tmp_path / "got" / "a.json").write_text("read before")
     remote = scripted("#!/bin/sh\necho 'AccessDenied: b.json' >&2; exit 1")
-    remote.mirror("*.json", tmp_path / "got", 1000, LISTED)
+    remote.get_listed(LISTED, tmp_path / "got", 1000)
     assert (tmp_path / "got" / "a.json").read_text() == "read before"
 
 

@@ -135,7 +135,7 @@ def test_unreadable_manifest_blocks_bootstrap(tmp_path, monkeypatch):
         "",
     )
     made = memory_store.add(store, 1, 10)
-    monkeypatch.setattr(memory_store.Store, "mirror", lambda *_: None)
+    monkeypatch.setattr(memory_store.Store, "get_listed", lambda *_: None)
     detail, held = RestoreSources(Backups(node, selection.OFF, "here")).find_recovery_source()
     assert detail is None and f"the manifest of backup {made.id} cannot be read" in held
 

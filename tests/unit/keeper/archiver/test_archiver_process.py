@@ -388,3 +388,24 @@ def test_large_backlog_is_left_to_a_backup(archiving, monkeypatch):
     monkeypatch.setattr(archiver_process, "_is_backlog_too_large", lambda *_: True)
     assert archiving._choose_start() == 20
     assert archiving.reporter.status.gap and archiving.reporter.status.gap_end
+
+
+@pytest.mark.parametrize(
+    ("idle_for", "export", "interval"), [(600, "", 60), (4000, "", 300), (4000, "export", 60)]
+)
+def test_quiet_cluster_without_standby_uploads_less_often(archiving, idle_for, export, interval):
+    archiving._config = structs.replace(archiving._config, export_fingerprint=export)
+    archiving._choose_start()
+    writer, now = archiving._open_segment(), time.monotonic()
+    archiving._advance(caught_up=True, checked_at=now + 60, changed_at=now - idle_for)
+    for age, step in ((interval - 10, policy.Read()), (interval, policy.FinishSegment())):
+        archiving._advance(opened_at=now - age)
+        assert policy.next_step(archiving._observe(writer)) == step
+    writer.discard()
+
+
+def test_change_ends_the_quiet_period(archiving):
+    began = time.monotonic()
+    with pytest.raises(errors.UnreachableError):
+        archiving._watch(archiving._choose_start(), "here")
+    assert archiving._progress.changed_at > began

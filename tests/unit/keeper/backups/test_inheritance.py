@@ -39,6 +39,24 @@ def test_idle_owner_sends_heartbeats(tmp_path, monkeypatch):
     assert unit.now - listing.heartbeat.at <= listing.heartbeat.period + 1
 
 
+def test_owner_does_not_download_its_own_heartbeats(tmp_path, monkeypatch):
+    unit = deploy(tmp_path, monkeypatch)
+    unit.advance(1200)
+    assert "owner.json" in unit.store.downloads
+    assert "heartbeat.json" not in unit.store.downloads
+
+
+def test_first_listing_with_a_new_owner_has_its_heartbeat(tmp_path, monkeypatch):
+    unit = deploy(tmp_path, monkeypatch)
+    unit.advance(600)
+    beat = Heartbeat(unit.now, 3600.0)
+    memory_store.folder(unit.store).write_owner(PRODUCTION)
+    memory_store.folder(unit.store).write_heartbeat(beat)
+    folder = unit.keeper._folder
+    folder.read(unit.etcd)
+    assert folder.assessment.denial and folder.assessment.listing.heartbeat == beat
+
+
 def test_folder_of_a_lost_owner_is_inherited(heir):
     assert heir.advance(240).write_denial
     assert not heir.advance(180).write_denial

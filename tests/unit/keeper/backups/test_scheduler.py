@@ -182,7 +182,7 @@ def test_backups_continue_when_status_disk_is_full(unit, monkeypatch, archived):
     with monkeypatch.context() as full:
         unit.advance(60)
         full.setattr(StateFile, "write", refuse)
-        full.setattr(memory_store.Store, "mirror", refuse_copies)
+        full.setattr(memory_store.Store, "get_listed", refuse_copies)
         unit.etcd.written += 1
         unit.advance(7 * HOUR)
         assert sum(name.endswith(".db") for name in unit.store.objects) == 2
@@ -191,18 +191,18 @@ def test_backups_continue_when_status_disk_is_full(unit, monkeypatch, archived):
 
 
 def test_backups_start_when_cache_disk_is_full(unit, monkeypatch):
-    mirror = memory_store.Store.mirror
+    get_listed = memory_store.Store.get_listed
 
-    def refuse(store: memory_store.Store, pattern: str, local: pathlib.Path, *rest) -> None:
+    def refuse(store: memory_store.Store, listed, local: pathlib.Path, *rest) -> None:
         if unit.config.own_workdir not in local.parents:
             raise RemoteError(error_map.Kind.FULL, "no room on this unit")
-        mirror(store, pattern, local, *rest)
+        get_listed(store, listed, local, *rest)
 
     def none() -> str:
         raise FileNotFoundError(errno.ENOENT, "No usable temporary directory found")
 
     with monkeypatch.context() as full:
-        full.setattr(memory_store.Store, "mirror", refuse)
+        full.setattr(memory_store.Store, "get_listed", refuse)
         full.setattr(tempfile, "gettempdir", none)
         unit.start()
         unit.etcd.written += 1
@@ -252,14 +252,14 @@ def test_large_pruning_backlog_delays_no_backup(tmp_path, monkeypatch):
 def test_status_is_written_before_first_listing(tmp_path, monkeypatch):
     """Listing a distant remote takes minutes, and the charm reads the status meanwhile."""
     unit, reported = Unit(tmp_path, monkeypatch), list[str]()
-    mirror = memory_store.Store.mirror
+    get_listed = memory_store.Store.get_listed
 
     def read(*given: object) -> None:
         reported.append(keeper_status.FILE.at(tmp_path / "status").read().role)
-        mirror(*given)  # type: ignore[arg-type]
+        get_listed(*given)  # type: ignore[arg-type]
 
     unit.take()
-    monkeypatch.setattr(memory_store.Store, "mirror", read)
+    monkeypatch.setattr(memory_store.Store, "get_listed", read)
     unit.advance(60)
     assert reported
     assert "off" not in reported
