@@ -35,7 +35,7 @@ class Deadline(msgspec.Struct, frozen=True, order=True):
     def describe(self, now: float) -> str:
         """Return the announcement."""
         verb = "expires" if now < self.at else "expired"
-        return f"{self.subject} {verb} on {wording.format_time(self.at)} UTC. {self.remedy}"
+        return f"{self.subject} {verb} on {wording.format_time(self.at)}. {self.remedy}"
 
 
 def if_not_renewed(start: float, end: float, subject: str, remedy: str) -> Deadline:

@@ -92,9 +92,7 @@ def _expiry(cert: bytes) -> float:
 
 def _check_expiry(owner: str, expiry: float) -> None:
     if expiry <= time.time():
-        raise CertificateError(
-            f"{owner}-cert expired at {wording.format_time(expiry)} UTC. Renew it"
-        )
+        raise CertificateError(f"{owner}-cert expired at {wording.format_time(expiry)}. Renew it")
 
 
 def _classify(field: str) -> tuple[str, bool]:

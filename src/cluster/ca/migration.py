@@ -20,12 +20,12 @@ the member presents one from the cluster's own CA instead.
 from __future__ import annotations
 
 import math
-import time
 from typing import TYPE_CHECKING
 
 import msgspec
 from msgspec import structs
 
+from cluster.analysis import wording
 from cluster.model.rotation_record import Overlap, describe_unconfirmed
 from values import juju_run
 
@@ -211,10 +211,10 @@ def describe_unused(names: Collection[str], until: float, leader: str) -> str:
     The last of them is dropped at the Unix time `until`. `leader` is a name for `juju run`, such
     as `etcd/leader`.
     """
-    end = time.strftime("%Y-%m-%d %H:%M", time.gmtime(until))
+    end = wording.format_time(until)
     return (
         f"CA {', '.join(sorted(names))} is no longer used, but stays in the clients' CA bundle "
-        f"until {end} UTC. Restart clients that trust no other CA. To remove it now, run "
+        f"until {end}. Restart clients that trust no other CA. To remove it now, run "
         f"{juju_run.quoted(leader, 'finish-rotation')}"
     )
 

@@ -17,7 +17,6 @@ members trust all certificates in use.
 
 from __future__ import annotations
 
-import datetime
 import math
 
 from cluster.analysis import queries, wording
@@ -159,9 +158,8 @@ def _describe_stage(view: View, record: Rotation) -> str:
             )
         if until <= record.since + RELATION_DELAY:
             return "issuing new certificates to related applications. Restart their clients now"
-        at = datetime.datetime.fromtimestamp(until, datetime.timezone.utc)
         return (
-            f"clients need new certificates and a restart by {at:%Y-%m-%d %H:%M} UTC. "
+            f"clients need new certificates and a restart by {wording.format_time(until)}. "
             f"Once all clients are done, run {finish}"
         )
     total = len(view.units)

@@ -416,7 +416,7 @@ class Keyring:
             what = "the certificate" if facts.usable_until == facts.not_after else "its CA"
             until = wording.format_time(facts.usable_until)
             raise certificate.CertificateError(
-                f"{what} expires at {until} UTC, and no replacement has arrived"
+                f"{what} expires at {until}, and no replacement has arrived"
             )
         begins = max(facts.not_before, facts.chain_not_before)
         early = begins > time.time()  # Clients would reject it until then.
@@ -428,9 +428,8 @@ class Keyring:
                 self._signing_request(sans, spent=response.key)  # the next hook publishes it
             if early:
                 return (
-                    f"the new server certificate is not valid until "
-                    f"{wording.format_time(begins)} UTC. "
-                    "Compare the clocks of this machine and the CA"
+                    "the new server certificate is not valid until "
+                    f"{wording.format_time(begins)}. Compare the clocks of this machine and the CA"
                 )
             return self._migration.waiting_message(chain)
         bundle = certificate.bundle(ours.ca, response.ca)
@@ -531,7 +530,7 @@ class Keyring:
         serves = facts is not None and facts.usable_until > time.time()
         if facts is not None and serves and facts.signer != ours.fingerprint:
             until = wording.format_time(facts.usable_until)
-            message = f"{message}; the current certificate is valid until {until} UTC"
+            message = f"{message}; the current certificate is valid until {until}"
         remedies = ", or ".join(
             filter(None, (response.remedy, "" if serves else response.remove_command))
         )

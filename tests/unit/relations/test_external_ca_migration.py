@@ -303,7 +303,7 @@ def test_future_certificate_is_used_once_valid(units, what: str):
     units.settle()
     assert {disk.load("server").fingerprint for disk in units.disks.values()} == before
     assert all(each.ready and not each.blocked for each in statuses)
-    assert "is not valid until" in units.round()[0].message
+    assert re.search(r"is not valid until [-0-9: ]+ UTC\. ", units.round()[0].message)
     units.now += 3600
     units.round()
     assert not {disk.load("server").fingerprint for disk in units.disks.values()} & before

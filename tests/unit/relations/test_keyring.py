@@ -439,6 +439,7 @@ def test_invalid_response_keeps_etcd_serving(unit, kind, before):
     # certificate.
     assert found.message.endswith(": fix easyrsa")
     assert ("is valid until 20" in found.message) == bool(before)
+    assert found.message.count("UTC") == bool(before)
     assert served is not None
     assert unit.disk.has_pair("server", *served[:2])
 
