@@ -83,20 +83,10 @@ def common_name(application: str, unit: str, model_uuid: str) -> str:
     return application[: _MAX_CN_LENGTH - len(tail)] + tail
 
 
-class Certificates:
+class Certificates(liveness.Endpoint):
     """Typed access to the `certificates` relation during one hook."""
 
-    def __init__(self, charm: ops.CharmBase):
-        self._charm = charm
-
-    @property
-    def _relation(self) -> ops.Relation | None:
-        return next(iter(liveness.live_relations(self._charm.model, ENDPOINT)), None)
-
-    @property
-    def related(self) -> bool:
-        """Whether an external CA is related."""
-        return self._relation is not None
+    NAME = ENDPOINT
 
     @property
     def relation_id(self) -> int | None:
@@ -106,12 +96,8 @@ class Certificates:
 
     @property
     def provider(self) -> str:
-        """The provider's application name, or the endpoint's name if Juju does not report it.
-
-        Juju may omit the application while the relation is being removed.
-        """
-        relation = self._relation
-        return relation.app.name if relation and relation.app else ENDPOINT
+        """The provider's application name, or the endpoint's name if Juju does not report it."""
+        return self.application or ENDPOINT
 
     def _remote_value(self, key: str) -> str:
         """Return a value of the provider's application databag, or ""."""
@@ -122,8 +108,8 @@ class Certificates:
 
     def request(
         self, common_name: str, sans: Iterable[str], request: csr.SigningRequest | None = None
-    ) -> bool:
-        """Request a server certificate, and return whether the request changed.
+    ) -> None:
+        """Request a server certificate.
 
         The CA issues a new certificate when the set of `sans` changes. The older protocol has no
         other way to renew one; see `tls.renewal`.
@@ -133,7 +119,7 @@ class Certificates:
         """
         relation = self._relation
         if relation is None:
-            return False
+            return
         bag = relation.data[self._charm.unit]
         offered = self._older_response(relation)
         marker = renewal.choose_marker(_marker(bag), offered.cert if offered else b"", time.time())
@@ -146,9 +132,7 @@ class Certificates:
         if request is not None:
             signing = {"certificate_signing_request": request.csr.decode().strip(), "ca": False}
             wanted["certificate_signing_requests"] = json.dumps([signing])
-        changed = not wanted.items() <= bag.items()
         liveness.write(bag, wanted)
-        return changed
 
     def response(
         self, common_name: str, sans: Iterable[str], request: csr.SigningRequest | None = None

@@ -11,15 +11,12 @@ import base64
 import json
 import lzma
 import pathlib
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import yaml
 
 from backup import keeper_files
 from relations import liveness
-
-if TYPE_CHECKING:
-    import ops
 
 ENDPOINT = "cos-agent"
 KEY = "config"
@@ -29,16 +26,10 @@ _GRID_WIDTH = 24  # columns of a Grafana dashboard
 _PANEL_SIZE = {"w": 8, "h": 8}
 
 
-class Cos:
+class Cos(liveness.Endpoint):
     """Typed access to all relations on the `cos-agent` endpoint."""
 
-    def __init__(self, charm: ops.CharmBase):
-        self._charm = charm
-
-    @property
-    def related(self) -> bool:
-        """Whether an observability agent is related."""
-        return bool(liveness.live_relations(self._charm.model, ENDPOINT))
+    NAME = ENDPOINT
 
     def publish(self, port: int, ca: bytes, *, served: bool = True) -> None:
         """Publish the monitoring configuration to every agent.
@@ -49,7 +40,7 @@ class Cos:
             served: whether this unit serves metrics yet. Alert rules are published either way,
                 because an agent takes the application's rules from any one unit.
         """
-        for relation in liveness.live_relations(self._charm.model, ENDPOINT):
+        for relation in self._relations:
             text = json.dumps(self._config(port, ca.decode(), served), sort_keys=True)
             liveness.write(relation.data[self._charm.unit], {KEY: text})
 

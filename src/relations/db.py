@@ -71,31 +71,8 @@ def connection_string(client_urls: Iterable[str]) -> str:
     return ",".join(sorted({url.rstrip("/") for url in client_urls if url}))
 
 
-class Db:
-    """Typed access to all relations on the `db` endpoint."""
-
-    def __init__(self, charm: ops.CharmBase, endpoint: str = "db"):
-        self._charm = charm
-        self._endpoint = endpoint
-
-    @property
-    def _relations(self) -> list[ops.Relation]:
-        return liveness.live_relations(self._charm.model, self._endpoint)
-
-    @property
-    def related(self) -> bool:
-        """Whether any client application is related."""
-        return bool(self._relations)
-
-    @property
-    def relation_ids(self) -> tuple[int, ...]:
-        """The sorted relation IDs. Each client application has its own relation."""
-        return tuple(sorted(each.id for each in self._relations))
-
-    @property
-    def cross_model_relation_ids(self) -> tuple[int, ...]:
-        """The sorted IDs of the relations whose client application is in another model."""
-        return tuple(sorted(each.id for each in self._cross_model_relations))
+class ClientEndpoint(liveness.Endpoint):
+    """An endpoint on which applications get access to etcd."""
 
     @property
     def _cross_model_relations(self) -> list[ops.Relation]:
@@ -117,6 +94,22 @@ class Db:
             for relation_id, host in hosts.items()
             if host and network.source_address(host) != host
         }
+
+
+class Db(ClientEndpoint):
+    """Typed access to all relations on the `db` endpoint."""
+
+    NAME = "db"
+
+    @property
+    def relation_ids(self) -> tuple[int, ...]:
+        """The sorted relation IDs. Each client application has its own relation."""
+        return tuple(sorted(each.id for each in self._relations))
+
+    @property
+    def cross_model_relation_ids(self) -> tuple[int, ...]:
+        """The sorted IDs of the relations whose client application is in another model."""
+        return tuple(sorted(each.id for each in self._cross_model_relations))
 
     def _databag(self, relation_id: int) -> ops.RelationDataContent:
         (relation,) = (each for each in self._relations if each.id == relation_id)

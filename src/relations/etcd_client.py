@@ -57,31 +57,14 @@ class CrossModelError(InputError):
     """An application in another model uses version 0, which cannot send its certificate."""
 
 
-class EtcdClients:
-    """All relations on the `etcd-client` endpoint.
+class EtcdClients(db.ClientEndpoint):
+    """All relations on the `etcd-client` endpoint."""
 
-    There are no relations if the charm was packed without that endpoint.
-    """
-
-    def __init__(self, charm: ops.CharmBase):
-        self._charm = charm
-
-    @property
-    def _relations(self) -> list[ops.Relation]:
-        return liveness.live_relations(self._charm.model, ENDPOINT)
-
-    @property
-    def related(self) -> bool:
-        """Whether any application is related."""
-        return bool(self._relations)
+    NAME = ENDPOINT
 
     def relations(self) -> list[ClientRelation]:
         """Return the relations whose application is known."""
         return [ClientRelation(self._charm, each) for each in self._relations if each.app]
-
-    def cross_model_addresses(self) -> dict[str, str]:
-        """Return the address at which each application in another model reaches this unit."""
-        return db.Db(self._charm, ENDPOINT).cross_model_addresses() if self.related else {}
 
     def resumable_secrets(self, labels: Sequence[str]) -> list[str]:
         """Return the labels of the secrets to keep for relations that may only be suspended.

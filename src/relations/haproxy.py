@@ -34,30 +34,10 @@ _OPTIONS: Mapping[str, object] = {
 }
 
 
-class Haproxy:
-    """Typed access to the relation with the load balancer.
+class Haproxy(liveness.Endpoint):
+    """Typed access to the relation with the load balancer."""
 
-    A charm that was packed with `--without-new-endpoints`, for a refresh on Juju 4.0, lacks this
-    endpoint. Such a charm behaves as if no load balancer were related.
-    """
-
-    def __init__(self, charm: ops.CharmBase):
-        self._charm = charm
-
-    @property
-    def _relation(self) -> ops.Relation | None:
-        return next(iter(liveness.live_relations(self._charm.model, ENDPOINT)), None)
-
-    @property
-    def related(self) -> bool:
-        """Whether a load balancer is related."""
-        return self._relation is not None
-
-    @property
-    def application(self) -> str:
-        """The name of the load balancer's application, or "" if none is related."""
-        relation = self._relation
-        return relation.app.name if relation and relation.app else ""
+    NAME = ENDPOINT
 
     def urls(self, default_port: int) -> tuple[str, ...]:
         """Return the sorted URLs at which clients reach the load balancer, if any are known."""

@@ -4,7 +4,7 @@ The controller can delete a relation before a unit has run `relation-broken`. Ju
 for a relation to another model. The unit's agent then keeps the relation in `relation-ids`, and
 may serve the other side's databags from its cache. Every call that reaches the controller fails.
 
-Get relations from `live_relations`, and change their databags with `write`.
+Get relations from an `Endpoint` or from `live_relations`, and change their databags with `write`.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ import contextlib
 import logging
 import re
 import weakref
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, ClassVar
 
 import ops
 from ops import hookcmds
@@ -27,6 +27,38 @@ _GONE = re.compile(r"relation\b.* not found|permission denied")
 """Juju's errors for a deleted relation. The wording depends on the version and the hook tool."""
 _CHECKED: weakref.WeakSet[ops.Relation] = weakref.WeakSet()
 """Each relation is checked once, so that all parts of a hook get the same result."""
+
+
+class Endpoint:
+    """The relations that exist on the endpoint `NAME`, during one hook.
+
+    A charm that was packed with `--without-new-endpoints`, for a refresh on Juju 4.0, lacks some
+    endpoints. It behaves as if nothing were related on them.
+    """
+
+    NAME: ClassVar[str]
+
+    def __init__(self, charm: ops.CharmBase):
+        self._charm = charm
+
+    @property
+    def _relations(self) -> list[ops.Relation]:
+        return live_relations(self._charm.model, self.NAME)
+
+    @property
+    def _relation(self) -> ops.Relation | None:
+        return next(iter(self._relations), None)
+
+    @property
+    def related(self) -> bool:
+        """Whether any application is related."""
+        return bool(self._relations)
+
+    @property
+    def application(self) -> str:
+        """The first related application, or "". Juju may omit it from a relation that ends."""
+        relation = self._relation
+        return relation.app.name if relation and relation.app else ""
 
 
 def live_relations(model: ops.Model, endpoint: str) -> list[ops.Relation]:

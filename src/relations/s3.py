@@ -64,7 +64,6 @@ class Attributes(msgspec.Struct, frozen=True):
     """The provider's headers, grouped by how rclone applies them. A missing header is "".
 
     Attributes:
-        encryption: the server-side encryption.
         acl: the canned ACL of new objects.
         upload_headers: other headers that rclone can send, as pairs of name and value.
         warnings: a message for each attribute that is not applied.
@@ -140,16 +139,18 @@ def _read_headers(text: str) -> tuple[dict[str, str], list[str]]:
     return headers, [] if all(matches) and len(matches) <= _MAX_HEADERS else malformed
 
 
-class S3:
+class S3(liveness.Endpoint):
     """Typed access to the relation. The `object_storage` library implements the protocol."""
 
+    NAME = ENDPOINT
+
     def __init__(self, charm: ops.CharmBase):
-        self._charm = charm
+        super().__init__(charm)
         self._requirer: object_storage.S3Requirer | None = None
         # Create the library's requirer now, so that it observes its events. `update-status` emits
         # none of those events, so that hook can skip the library's slow import.
         periodic = os.environ.get("JUJU_DISPATCH_PATH") == "hooks/update-status"
-        if not periodic and liveness.live_relations(charm.model, ENDPOINT):
+        if not periodic and self.related:
             self._requirer = self._create_requirer()
 
     def _create_requirer(self) -> object_storage.S3Requirer:
@@ -184,7 +185,7 @@ class S3:
         return structs.replace(offered, settings=wanted)
 
     def _offered(self) -> Choice:
-        relations = liveness.live_relations(self._charm.model, ENDPOINT)
+        relations = self._relations
         if not relations:
             return selection.OFF
         self._requirer = self._requirer or self._create_requirer()
@@ -207,7 +208,7 @@ class S3:
             )
         if not given.get("access-key") and self._charm.unit.is_leader():
             self._request_credentials(relation, given)
-        choice = read(given, relation.app.name if relation.app else "the provider")
+        choice = read(given, self.application or "the provider")
         hook = os.environ.get("JUJU_DISPATCH_PATH", "").rpartition("/")[2]
         if choice.settings and hook in (f"{ENDPOINT}-relation-changed", "upgrade-charm"):
             for warning in choice.settings.warnings:
@@ -260,14 +261,14 @@ def read(given: dict[str, str], provider: str) -> Choice:
                 bucket=given["bucket"],
                 access_key=given["access-key"],
                 secret_key=given["secret-key"],
-                endpoint=given.get("endpoint", ""),
-                region=given.get("region", ""),
-                path=given.get("path", ""),
-                uri_style=given.get("s3-uri-style", "").strip().lower(),
-                storage_class=given.get("storage-class", "") or attributes.storage_class,
+                endpoint=given["endpoint"],
+                region=given["region"],
+                path=given["path"],
+                uri_style=given["s3-uri-style"].strip().lower(),
+                storage_class=given["storage-class"] or attributes.storage_class,
                 encryption=attributes.encryption,
                 kms_key=attributes.kms_key,
-                ca_chain=_chain(given.get("tls-ca-chain", "")),
+                ca_chain=_chain(given["tls-ca-chain"]),
                 signature_v2=_signature_version(given) == "2",
                 acl=attributes.acl,
                 upload_headers=attributes.upload_headers,

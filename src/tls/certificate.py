@@ -249,6 +249,13 @@ def parse(cert: bytes, ca: bytes) -> Facts:
         )
 
 
+def is_signed_by(cert: bytes, ca: bytes) -> bool:
+    """Return whether `parse` accepts the certificate with these CAs."""
+    with contextlib.suppress(CertificateError):
+        return bool(parse(cert, ca))
+    return False
+
+
 def check_pair(
     cert: bytes,
     key: bytes,

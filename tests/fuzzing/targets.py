@@ -180,8 +180,8 @@ def _records() -> list[bytes]:
 
 def _read_record(raw: bytes, _: pathlib.Path) -> None:
     bag = {"generation": _text(raw)}
-    peers = types.SimpleNamespace(_bags=types.SimpleNamespace(get_app=bag.get), _endpoint="x")
-    Peers._read_generation(peers, "generation")
+    peers = types.SimpleNamespace(_bags=types.SimpleNamespace(get_app=bag.get))
+    Peers._read_record(peers, "generation", schema.decode_generation)
 
 
 def _goals() -> list[bytes]:

@@ -17,7 +17,6 @@ from cluster.model import versions
 from etcd.client import auth
 from hook.access import record
 from hook.certificates import operator_clients
-from relations.peer.schema import PeerError
 from tls.client_archive import BundleError
 from tls.issued import ADMIN, FULL_ACCESS, Access
 from values import juju_run
@@ -69,8 +68,7 @@ def valid_clients(node: Node) -> tuple[OperatorClient, ...]:
     if not operator_clients.issued_certificates(node):
         return ()
     # Without the CAs, no certificate looks valid, and all users would be deleted.
-    if node.peers.authorities() is None:
-        raise PeerError("Juju does not find the secret with the cluster's CAs")
+    node.peers.require_authorities()
     return tuple(map(to_client, operator_clients.valid_certificates(node)))
 
 

@@ -130,8 +130,7 @@ def original_name(peers: Peers) -> str:
         return recorded
     if not peers.authorities_fingerprint():
         return _LATER_NAME  # a new deployment, which has no CAs yet
-    if (cas := peers.authorities()) is None:
-        raise PeerError("Juju does not find the secret with the cluster's CAs")
+    cas = peers.require_authorities()
     return DB_USER if _suffix(cas.peer.cert) == _suffix(cas.client.cert) else _LATER_NAME
 
 

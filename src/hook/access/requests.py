@@ -11,7 +11,6 @@ from etcd.server import config as etcd_config
 from hook.certificates import operator_clients
 from machine.untrusted import InputError
 from relations.etcd_client import CrossModelError, LostKeyError
-from relations.peer.schema import PeerError
 from tls import certificate, pinning
 from tls.certificate import CertificateError
 
@@ -76,8 +75,10 @@ class RequestReader:
                 "the client certificate has the name of one of the cluster's CAs"
             )
         fingerprint = certificate.fingerprint(leaf.pem)
-        issued = leaf.serial in self._issued and _is_signed_by(leaf.pem, self._client_ca.ca)
-        if _is_signed_by(pem, self._lasting_cas):
+        issued = leaf.serial in self._issued and certificate.is_signed_by(
+            leaf.pem, self._client_ca.ca
+        )
+        if certificate.is_signed_by(pem, self._lasting_cas):
             return ClientCertificate(leaf.common_name, fingerprint, issued_by_operator=issued)
         pin = self._trust.pins.get(fingerprint)
         trust_pem = pin.pem if pin else leaf.trust_pem().decode()
@@ -85,10 +86,7 @@ class RequestReader:
 
     @functools.cached_property
     def _client_ca(self) -> CA:
-        authorities = self._node.peers.authorities()
-        if authorities is None:
-            raise PeerError("Juju does not find the secret with the cluster's CAs")
-        return authorities.client
+        return self._node.peers.require_authorities().client
 
     @functools.cached_property
     def _lasting_cas(self) -> bytes:
@@ -115,11 +113,3 @@ class RequestReader:
     @functools.cached_property
     def _issued(self) -> frozenset[str]:
         return frozenset(each.serial for each in operator_clients.issued_certificates(self._node))
-
-
-def _is_signed_by(chain: bytes, cas: bytes) -> bool:
-    try:
-        certificate.parse(chain, cas)
-    except CertificateError:
-        return False
-    return True

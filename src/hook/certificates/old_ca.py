@@ -74,7 +74,7 @@ class OldCa(msgspec.Struct, frozen=True):
         fitting = {
             name: pair
             for name, ca in ((PEER, peer_ca), (CLIENT, client_ca))
-            if name not in given.signers and _is_signed_by(pair.cert, ca)
+            if name not in given.signers and certificate.is_signed_by(pair.cert, ca)
         }
         merged = structs.replace(given, pairs={**fitting, **given.pairs})
         return structs.replace(self, client_ca=client_ca, peer_ca=peer_ca, credentials=merged)
@@ -111,7 +111,7 @@ class OldCa(msgspec.Struct, frozen=True):
         if found is None and (current := disk.read(name)):
             found = Pair(*current[:2])
         ca = self.peer_ca if name == PEER else self.client_ca
-        if found is None or not _is_signed_by(found.cert, ca):
+        if found is None or not certificate.is_signed_by(found.cert, ca):
             return None
         expiring = renewal.is_expiring(certificate.parse(found.cert, ca), time.time())
         return None if expiring and name == SERVER else found
@@ -186,9 +186,3 @@ def _read_secret(model: ops.Model, node: Node) -> tuple[OldCredentials | None, s
     if CLIENT in {*given.signers, *given.pairs} or node.external_ca:
         return given, ""
     return given, f"The secret in {OPTION} needs ca-key, or client-cert and client-key"
-
-
-def _is_signed_by(cert: bytes, ca: bytes) -> bool:
-    with contextlib.suppress(certificate.CertificateError):
-        return bool(certificate.parse(cert, ca))
-    return False

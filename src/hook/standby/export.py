@@ -22,7 +22,6 @@ from backup.standby.credentials import Primary
 from backup.standby.updates import Update
 from hook.access import record as access_record
 from hook.certificates import old_ca, operator_clients
-from relations.peer.schema import PeerError
 from tls import issued, revocation
 from tls.ca import ClusterCAs
 
@@ -157,8 +156,7 @@ def build(model: ops.Model, node: Node, folder: str) -> Export:
     """On the leader of a primary, return what an export holds now."""
     peers = node.peers
     record = access_record.read_record(node.peers)
-    if (authorities := peers.authorities()) is None:
-        raise PeerError("Juju does not find the secret with the cluster's CAs")
+    authorities = peers.require_authorities()
     return Export(
         folder=folder,
         interval=node.settings.archive_interval,
@@ -214,8 +212,7 @@ def followed_folder(peers: Peers) -> str:
 
 def promoted_cas(peers: Peers, export: Export) -> ClusterCAs:
     """Return the standby's own peer CA, together with the primary's client CA."""
-    if (own := peers.authorities()) is None:
-        raise PeerError("Juju does not find the secret with the cluster's CAs")
+    own = peers.require_authorities()
     peer_ca = {k: v for k, v in own.to_secret().items() if k.startswith("peer-")}
     return ClusterCAs.from_secret(peer_ca | export.client_ca).renewed(time.time())
 

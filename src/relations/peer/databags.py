@@ -19,6 +19,8 @@ if TYPE_CHECKING:
 
     import ops
 
+ENDPOINT = "cluster"
+
 
 class LeadershipLostError(Exception):
     """This unit may have lost leadership, so its writes could overwrite another leader's."""
@@ -36,9 +38,8 @@ class Databags:
             leader.
     """
 
-    def __init__(self, charm: ops.CharmBase, endpoint: str):
+    def __init__(self, charm: ops.CharmBase):
         self._charm = charm
-        self._endpoint = endpoint
         self._leadership = Leadership()
         self.wrote_record = False
         self.read_at = time.monotonic()
@@ -83,7 +84,7 @@ class Databags:
     @property
     def relation(self) -> ops.Relation | None:
         """The peer relation, or None before Juju has created it."""
-        return self._charm.model.get_relation(self._endpoint)
+        return self._charm.model.get_relation(ENDPOINT)
 
     def get_app(self, key: str) -> str:
         """Return a value of the application databag, or "" if it is not set."""

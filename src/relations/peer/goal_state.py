@@ -9,10 +9,10 @@ from typing import cast
 from ops import hookcmds
 
 from machine import processes, untrusted
-from relations.peer import schema
 from relations.peer.schema import PeerError
 
 _GOAL_STATE_TIMEOUT = 60.0
+_MAX_BYTES = 4 << 20  # enough for about ten thousand units
 _REMOVAL_HOOKS = tuple(
     f"hooks/{name}"
     for name in ("data-storage-detaching", "cluster-relation-broken", "stop", "remove")
@@ -42,7 +42,7 @@ def goal_state() -> dict[str, str]:
             dangling = "saas application" in reason and "not found" in reason
             kind = DanglingError if dangling else PeerError
             raise kind(f"Juju cannot list the application's units: {reason}")
-        found = untrusted.json_object(result.stdout, schema.MAX_GOAL_STATE_BYTES)
+        found = untrusted.json_object(result.stdout, _MAX_BYTES)
         goals = cast("dict[str, dict[str, str]]", found.get("units") or {})
         return {name: str(goal["status"]) for name, goal in goals.items()}
     except (
@@ -66,7 +66,7 @@ def units_from_status() -> frozenset[str]:
         result = processes.hook_tool(command, _GOAL_STATE_TIMEOUT)
         if result.returncode:
             return frozenset()
-        found = untrusted.json_object(result.stdout, schema.MAX_GOAL_STATE_BYTES)
+        found = untrusted.json_object(result.stdout, _MAX_BYTES)
         return frozenset(map(str, found["application-status"]["units"]))
     except (OSError, subprocess.SubprocessError, ValueError, KeyError, TypeError):
         return frozenset()

@@ -14,6 +14,7 @@ import ops
 
 from cluster.model.view import Unit
 from machine import processes
+from relations.peer.databags import ENDPOINT
 from relations.peer.schema import PeerError
 from values.sans import is_ip
 
@@ -58,17 +59,17 @@ def source_address(host: str) -> str | None:
     return None
 
 
-def unit_addresses(model: ops.Model, endpoint: str, published: Unit) -> Addresses:
+def unit_addresses(model: ops.Model, published: Unit) -> Addresses:
     """Return this unit's addresses.
 
-    `endpoint` names the peer relation. The unit keeps its `published` addresses while its machine
-    has them, even if Juju now lists another address first.
+    The unit keeps its `published` addresses while its machine has them, even if Juju now lists
+    another address first.
 
     Raises:
         PeerError: Juju has no address for this unit yet.
     """
-    peer, peer_bind, peer_sans = _binding(model, endpoint, endpoint, published.peer_url)
-    client, client_bind, client_sans = _binding(model, "db", endpoint, published.client_url)
+    peer, peer_bind, peer_sans = _binding(model, ENDPOINT, published.peer_url)
+    client, client_bind, client_sans = _binding(model, "db", published.client_url)
     loopback = ("127.0.0.1", "::1", "localhost")
     return Addresses(
         peer=peer,
@@ -80,7 +81,7 @@ def unit_addresses(model: ops.Model, endpoint: str, published: Unit) -> Addresse
     )
 
 
-def _read_network(model: ops.Model, endpoint: str, peer_endpoint: str) -> ops.Network | None:
+def _read_network(model: ops.Model, endpoint: str) -> ops.Network | None:
     """Return the result of `network-get` for an endpoint.
 
     In a relation hook, Juju looks up that relation even if another endpoint is asked for. If the
@@ -90,19 +91,17 @@ def _read_network(model: ops.Model, endpoint: str, peer_endpoint: str) -> ops.Ne
     try:
         return binding.network if binding else None
     except ops.RelationNotFoundError:
-        if peers := model.get_relation(peer_endpoint):
+        if peers := model.get_relation(ENDPOINT):
             command = ["network-get", "--format=json", "-r", str(peers.id), endpoint]
             with contextlib.suppress(OSError, subprocess.SubprocessError, ValueError):
                 return ops.Network(json.loads(processes.hook_tool(command, _TIMEOUT).stdout))
         raise
 
 
-def _binding(
-    model: ops.Model, endpoint: str, peer_endpoint: str, published: str | None
-) -> tuple[str, str, set[str]]:
+def _binding(model: ops.Model, endpoint: str, published: str | None) -> tuple[str, str, set[str]]:
     """Return an endpoint's ingress address, its bind address, and all of its addresses."""
     try:
-        found = _read_network(model, endpoint, peer_endpoint)
+        found = _read_network(model, endpoint)
     except ops.ModelError as error:
         raise PeerError(
             f"Juju has no address for this unit on endpoint {endpoint} "

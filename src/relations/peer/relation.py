@@ -15,12 +15,13 @@ import re
 import secrets
 import time
 import urllib.parse
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeVar
 
 from msgspec import structs
 
 from backup.catalog import signing
 from backup.catalog.signing import Keys
+from cluster.analysis import queries
 from cluster.model.generation import Generation, Source
 from cluster.model.role_record import RoleRecord
 from cluster.model.rotation_record import Overlap, Rotation, RotationStage
@@ -29,14 +30,14 @@ from cluster.model.view import RestartLock, Unit
 from machine.untrusted import InputError
 from relations.peer import app_secrets, goal_state, network, schema
 from relations.peer.app_secrets import AUTHORITIES
-from relations.peer.databags import Databags
+from relations.peer.databags import ENDPOINT, Databags
 from relations.peer.goal_state import DanglingError
 from relations.peer.schema import PeerError
 from tls import ca
 from tls.ca import ClusterCAs
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
+    from collections.abc import Callable, Iterable, Mapping
 
     import ops
 
@@ -44,6 +45,7 @@ if TYPE_CHECKING:
 
 
 log = logging.getLogger(__name__)
+_Record = TypeVar("_Record")
 
 # Keys in a unit's `extras`.
 _CERTIFICATES = "certificates"
@@ -69,10 +71,9 @@ class Peers:
     method that writes returns whether it changed anything.
     """
 
-    def __init__(self, charm: ops.CharmBase, endpoint: str = "cluster"):
+    def __init__(self, charm: ops.CharmBase):
         self._charm = charm
-        self._endpoint = endpoint
-        self._bags = Databags(charm, endpoint)
+        self._bags = Databags(charm)
         self._goals: dict[str, str] | None = None
         self._unjoined: dict[str, dict[str, str]] = {}
         stored = app_secrets.AppSecrets(charm)
@@ -123,11 +124,11 @@ class Peers:
 
     def generation(self) -> Generation | None:
         """Return the generation that the leader has committed, if any. Members run on its data."""
-        return self._read_generation("generation")
+        return self._read_record("generation", schema.decode_generation)
 
     def proposal(self) -> Generation | None:
         """Return the generation that the leader has proposed but not committed yet, if any."""
-        return self._read_generation("proposal")
+        return self._read_record("proposal", schema.decode_generation)
 
     def restored(self) -> Generation | None:
         """Return the record of the last confirmed restore from a backup, or None.
@@ -137,7 +138,7 @@ class Peers:
         committed = self.generation()
         if committed is not None and committed.confirmed and committed.source is Source.BACKUP:
             return committed  # Earlier charm revisions did not write the `restored` key.
-        return self._read_generation("restored")
+        return self._read_record("restored", schema.decode_generation)
 
     def set_generation(self, record: Generation) -> bool:
         """Commit a generation, so that members start on its data. Leader only."""
@@ -152,11 +153,7 @@ class Peers:
 
     def role_record(self) -> RoleRecord:
         """Return the record of the roles standby and replaced."""
-        text = self._bags.get_app("role")
-        try:
-            return schema.ROLE.read_json(text) if text else RoleRecord()
-        except InputError as error:
-            raise PeerError(f"The role record cannot be read ({error})") from error
+        return self._read_record("role", schema.ROLE.read_json) or RoleRecord()
 
     def set_role_record(self, record: RoleRecord) -> bool:
         """Store the result of one of the record's transitions. Leader only."""
@@ -183,11 +180,11 @@ class Peers:
 
     def upgrade(self) -> Upgrade | None:
         """Return the record of the latest etcd upgrade, or None before the first."""
-        return schema.decode_upgrade(self._bags.get_app("upgrade"))
+        return self._read_record("upgrade", schema.UPGRADE.read_json)
 
     def set_upgrade(self, record: Upgrade) -> bool:
         """Record the progress of an upgrade. Leader only."""
-        return self._bags.set_record("upgrade", schema.encode_upgrade(record))
+        return self._bags.set_record("upgrade", schema.UPGRADE.to_json(record))
 
     def default_source(self) -> str:
         """Return where the cluster takes etcd from by default, or "" before it has its CAs.
@@ -212,14 +209,14 @@ class Peers:
         """
         return self._bags.set_app("state", _with_value(self.state(), key, value))
 
-    def _read_generation(self, key: str) -> Generation | None:
+    def _read_record(self, key: str, decode: Callable[[str], _Record]) -> _Record | None:
         text = self._bags.get_app(key)
         try:
-            return schema.decode_generation(text) if text else None
+            return decode(text) if text else None
         except InputError as error:
             raise PeerError(
-                f"The {key} record in the databag of relation {self._endpoint} cannot be read"
-                f" ({error}). Nothing was changed"
+                f"The {key} record in the databag of relation {ENDPOINT} cannot be read "
+                f"({error}). Nothing was changed"
             ) from error
 
     # The CAs and the backup signing keys are kept in Juju secrets. `state` holds their
@@ -232,6 +229,12 @@ class Peers:
             return None if content is None else ClusterCAs.from_secret(content)
         except ValueError as error:
             raise PeerError(str(error)) from error
+
+    def require_authorities(self) -> ClusterCAs:
+        """Return the cluster's CAs, or raise `PeerError` if their secret is missing."""
+        if (found := self.authorities()) is None:
+            raise PeerError("Juju does not find the secret with the cluster's CAs")
+        return found
 
     def authorities_fingerprint(self) -> str:
         """Return the fingerprint of the CAs without reading the secret; "" before they exist."""
@@ -287,11 +290,7 @@ class Peers:
         self._publish_ca_state(authorities)
 
     def overlap(self, lasts: float) -> Overlap:
-        """Return the period for which a replaced CA stays trusted.
-
-        Args:
-            lasts: the option `authority-overlap`, in seconds.
-        """
+        """Return how long a replaced CA stays trusted. `lasts` is `authority-overlap`."""
         try:
             ended = float(self.state().get(_OVERLAP_ENDED, "0"))
         except ValueError:
@@ -313,8 +312,7 @@ class Peers:
     def ensure_backup_keys(self, known: Keys) -> Keys:
         """Return the keys that sign backups. On the leader, create or rotate them when due.
 
-        Args:
-            known: this unit's copy of the keys. If the copy is current, the secret is not read.
+        If this unit's copy, `known`, is current, the secret is not read.
         """
         fingerprint = self.state().get(_KEYS_FINGERPRINT, "")
         keys = known
@@ -324,9 +322,8 @@ class Peers:
         if not fingerprint or known.fingerprint != fingerprint:
             content = self.secret(signing.SECRET)
             if fingerprint and content is None:
-                return (
-                    known  # The secret is gone. Create no keys: they could not verify old backups.
-                )
+                # The secret is gone. Create no keys: they could not verify old backups.
+                return known
             try:
                 keys = Keys.from_json((content or {}).get("keys", "[]"))
             except ValueError as error:
@@ -357,7 +354,7 @@ class Peers:
         names = {*goals, self.name}  # `relation-list` may include a removed unit (juju#23326).
         return tuple(
             self._read_unit_or_default(name, bags.get(name, {}))
-            for name in sorted(names, key=schema.unit_sort_key)
+            for name in sorted(names, key=queries.unit_number)
         )
 
     def refresh_units(self) -> None:
@@ -417,7 +414,7 @@ class Peers:
             unit = schema.decode_unit(name, bag)
         except PeerError as error:
             relation = self._bags.relation
-            at = f"{self._endpoint}:{relation.id}" if relation else self._endpoint
+            at = f"{ENDPOINT}:{relation.id}" if relation else ENDPOINT
             clear = f"juju exec --unit {name} -- relation-set -r {at} unit="
             raise PeerError(f"{error}. To clear it, run `{clear}`") from error
         return structs.replace(unit, alive=_alive(self._goal_state().get(name)))
@@ -587,7 +584,7 @@ class Peers:
             PeerError: Juju has no address for this unit yet, or its databag is malformed.
         """
         published = schema.decode_unit(self.name, self._bags.unit())
-        return network.unit_addresses(self._charm.model, self._endpoint, published)
+        return network.unit_addresses(self._charm.model, published)
 
     def source_addresses(self) -> tuple[str, ...]:
         """Return the source addresses of this unit's connections to the other members.

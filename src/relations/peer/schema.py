@@ -22,17 +22,9 @@ from machine.untrusted import InputError
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-MAX_GOAL_STATE_BYTES = 4 << 20  # enough for about ten thousand units
-
 
 class PeerError(errors.Error):
     """Data from a peer or from Juju is unreadable or unavailable."""
-
-
-def unit_sort_key(unit: str) -> tuple[str, int]:
-    """Return a key that sorts unit names by application, then by number."""
-    application, _, number = unit.partition("/")
-    return application, int(number or 0)
 
 
 def decode_strings(text: str, where: str) -> dict[str, str]:
@@ -140,25 +132,6 @@ def decode_restart_lock(text: str) -> RestartLock:
     return RestartLock(unit, int(number))
 
 
-def encode_upgrade(record: Upgrade) -> str:
-    """Return the upgrade record for the application databag."""
-    return _UPGRADE.to_json(record)
-
-
-def decode_upgrade(text: str) -> Upgrade | None:
-    """Parse the upgrade record, or return None if `text` is empty.
-
-    Raises:
-        PeerError: the record is malformed.
-    """
-    if not text:
-        return None
-    try:
-        return _UPGRADE.read_json(text)
-    except InputError as error:
-        raise PeerError(f"The upgrade record cannot be read ({error})") from error
-
-
 class ExternalCAs(msgspec.Struct, frozen=True):
     """The leader's record of the external CAs, by short fingerprint."""
 
@@ -187,7 +160,7 @@ _RELEASES = {
     "bundled": _TOKEN,
 }
 ROLE = codec.Codec(RoleRecord)
-_UPGRADE = codec.Codec(
+UPGRADE = codec.Codec(
     Upgrade,
     {**_RELEASES, "to": _TOKEN, "reason": codec.Form(sanitize=True)},
     names={"previous": "before"},

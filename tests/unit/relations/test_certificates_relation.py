@@ -74,7 +74,7 @@ def test_missing_relation_is_reported_as_not_related(juju):
     with juju.hook(testing.State()) as charm:
         requirer = certificates.Certificates(charm)
         assert not requirer.related
-        assert not requirer.request(NAME, SANS)
+        requirer.request(NAME, SANS)
         assert requirer.response(NAME, SANS).state is State.NOT_RELATED
         assert requirer.client_ca() == b""
 
@@ -94,8 +94,8 @@ def test_request_uses_the_older_protocol(juju):
     with juju.hook(testing.State(relations=[ca_relation])) as charm:
         requirer = certificates.Certificates(charm)
         assert requirer.response(NAME, SANS).state is State.WAITING
-        assert requirer.request(NAME, ["etcd-0", "198.18.0.10", "etcd-0"])
-        assert not requirer.request(NAME, SANS)
+        requirer.request(NAME, ["etcd-0", "198.18.0.10", "etcd-0"])
+        requirer.request(NAME, SANS)
     assert juju.bag(ca_relation) == {
         "unit_name": "etcd_0",
         "common_name": NAME,
@@ -109,7 +109,8 @@ def test_changed_addresses_need_a_new_request(juju):
     with juju.hook(testing.State(relations=[ca_relation])) as charm:
         requirer = certificates.Certificates(charm)
         assert requirer.response(NAME, ["198.18.0.11"]).state is State.WAITING
-        assert requirer.request(NAME, ["198.18.0.11"])
+        requirer.request(NAME, ["198.18.0.11"])
+    assert juju.bag(ca_relation)["sans"] == '["198.18.0.11"]'
 
 
 @pytest.mark.parametrize(
@@ -205,7 +206,7 @@ def test_broken_relation_is_not_related(juju):
     ) as manager:
         requirer = certificates.Certificates(manager.charm)
         assert not requirer.related
-        assert not requirer.request(NAME, SANS)
+        requirer.request(NAME, SANS)
         assert requirer.response(NAME, SANS).state is State.NOT_RELATED
 
 

@@ -100,5 +100,5 @@ def test_relation_deleted_during_hook_is_left_to_the_next_hook(agent):
 
 def test_unit_has_addresses_in_hook_of_deleted_relation(agent):
     agent.error = "ERROR permission denied"
-    found = network.unit_addresses(agent.model, "cluster", Unit("etcd/0"))
+    found = network.unit_addresses(agent.model, Unit("etcd/0"))
     assert (found.peer, found.client) == ("127.0.0.2", "127.0.0.2")

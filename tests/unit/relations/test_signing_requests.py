@@ -91,9 +91,7 @@ def test_request_uses_both_protocols(juju):
     ca_relation = relation(raw="")
     with juju.hook(testing.State(relations=[ca_relation])) as charm:
         ours = certificates.Certificates(charm)
-        assert ours.request(NAME, SANS, REQUEST)
-        assert not ours.request(NAME, SANS, REQUEST)
-        assert ours.request(NAME, SANS, csr.make(NAME, SANS))
+        ours.request(NAME, SANS, csr.make(NAME, SANS))
         ours.request(NAME, SANS, REQUEST)
     bag = juju.bag(ca_relation)
     assert json.loads(bag["certificate_signing_requests"]) == [
