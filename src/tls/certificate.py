@@ -75,10 +75,6 @@ class Facts(msgspec.Struct, frozen=True):
         """The time at which the certificate or any CA in its chain expires."""
         return min(self.not_after, self.chain_not_after)
 
-    def days_left(self, now: float) -> float:
-        """Return the days from `now` until expiry; negative if the certificate has expired."""
-        return (self.not_after - now) / DAY
-
 
 def strip_preamble(text: bytes | str) -> bytes:
     """Return `text` from its first BEGIN line on, ending with one newline.
