@@ -70,10 +70,6 @@ STATE_FILES = {
         "The properties of a certificate, so that a hook need not parse it.",
         "The certificate is parsed again.",
     ),
-    "/run/etcd-charm/auth-changed": (
-        "Exists from when authentication is enabled or disabled until the next hook removes it.",
-        "The next `update-status` may end early.",
-    ),
     "/run/etcd-charm/configured": (
         "The fingerprint of the options that etcd's next start reads.",
         "The options count as not written yet.",
@@ -119,6 +115,10 @@ STATE_FILES = {
     "/run/etcd-charm/joins.json": (
         "The times of this unit's recent attempts to join.",
         "The attempts are counted from zero.",
+    ),
+    "/run/etcd-charm/keeper-request": (
+        "Exists from when the keeper asks for a hook until the next full reconcile begins.",
+        "The next `update-status` may end early.",
     ),
     "/run/etcd-charm/keeper-tasks.json": (
         "The keeper's tasks that keep failing.",
@@ -170,11 +170,6 @@ STATE_FILES = {
     "/run/etcd-charm/slow-disk": (
         "The percentage of etcd's syncs that are slow, while there are too many.",
         "The disk is not reported as slow.",
-    ),
-    "/run/etcd-charm/snapshots-changed": (
-        "Exists from when the set of local snapshots changes until the next full reconcile "
-        "begins.",
-        "The next `update-status` may end early.",
     ),
     "/run/etcd-charm/stall.json": (
         "Why the member serves no reads. The keeper rewrites it every few seconds.",

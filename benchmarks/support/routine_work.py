@@ -37,8 +37,8 @@ import shutil, time
 from keeper import local_snapshots
 config = structs.replace(config, remote="")
 inputs = structs.replace(keeper_files.INPUTS.load(), optional_config=config)
-paths = local_snapshots.SnapshotPaths()
-task, store = local_snapshots.LocalSnapshots(paths), local_snapshots.LocalStore(config.data_root)
+task = local_snapshots.LocalSnapshots(lambda: None)
+store = local_snapshots.LocalStore(config.data_root)
 shutil.rmtree(store.path, ignore_errors=True)
 while not store.read():
     time.sleep(1)

@@ -64,20 +64,6 @@ SLOW_DISK = StateFile(
     durability=Durability.ATOMIC,
     folder_mode=0o755,
 )
-SNAPSHOTS_CHANGED = StateFile(
-    files.MEMORY / "snapshots-changed",
-    state_file.FLAG,
-    default="",
-    durability=Durability.ATOMIC,
-    folder_mode=0o755,
-)
-AUTH_CHANGED = StateFile(
-    files.MEMORY / "auth-changed",
-    state_file.FLAG,
-    default="",
-    mode=0o600,
-    durability=Durability.IN_PLACE,
-)
 MANIFEST_CACHE = state_file.KEEPER_DIR / "manifests"
 FOLDERS = state_file.KEEPER_DIR / "folders"  # `backup.continuity.missing`; the charm adds some too
 OUTBOX = state_file.KEEPER_DIR / "outbox"  # segments to upload; a restore also adds some

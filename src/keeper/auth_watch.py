@@ -39,9 +39,6 @@ class AuthWatch:
         """Ask etcd whether authentication is enabled, unless polling is paused.
 
         Trigger a hook if the answer differs from what the charm has recorded.
-
-        Raises:
-            OSError: the marker file cannot be written.
         """
         recorded = inputs.auth_recorded
         if recorded == self._recorded and time.monotonic() < self._paused_until:
@@ -55,7 +52,6 @@ class AuthWatch:
             log.debug("Cannot determine whether authentication is enabled: %s", error)
             return
         if enabled != recorded:
-            keeper_files.AUTH_CHANGED.write("")
             self._trigger_hook()
         # Poll less often while authentication is enabled, because etcd 3.4 then logs a warning for
         # each poll. Only an administrator can disable it.

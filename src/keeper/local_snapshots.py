@@ -1,21 +1,19 @@
 """Takes this unit's local snapshots, and deletes them when they expire or the disk fills.
 
-`keeper.backups.local_policy` decides each step, and this module only observes and performs them.
-A failure shows in `health`. If it lasts, the unit's status gets a note. It never blocks the unit,
-because the operator did not ask for these snapshots.
+Each poll frees space first, and then takes a snapshot if one is due. `backup.local.policy` has the
+rules. A failure shows in `health`. If it lasts, the unit's status gets a note. It never blocks the
+unit, because the operator did not ask for these snapshots.
 """
 
 from __future__ import annotations
 
 import contextlib
-import functools
 import logging
 import math
 import pathlib
 import shutil
 from typing import TYPE_CHECKING
 
-import msgspec
 from msgspec import structs
 
 import errors
@@ -28,32 +26,27 @@ from cluster.maintenance.model import Hold
 from etcd.admin import lease_locks
 from etcd.client import metrics
 from etcd.client.api import Client
-from keeper.backups import changes, local_policy
-from keeper.backups.local_policy import EndPoll, LocalView, MemberReply, Polls, Step
+from keeper.backups import changes
 from keeper.host import REAL, KeeperHost
 from machine import files
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Collection
 
+    from backup.catalog.manifest import Manifest
     from backup.keeper_files import Config, Status
+    from cluster.model.view import Member
 
 log = logging.getLogger("etcd-keeper")
 
 INTERVAL = 3.0  # seconds between polls; shorter than the time in which a member may start
+_STATUS_INTERVAL = 60.0  # seconds between requests to etcd while no snapshot is due
+_CHECK_INTERVAL = 3600.0  # the least seconds between two readings of the newest snapshot
 _LASTING = 4  # consecutive failures that a restart of etcd does not explain
 
 
 class _CancelledError(Exception):
     """A snapshot in progress gives way to a restore, a restart or an upgrade."""
-
-
-class SnapshotPaths(msgspec.Struct, frozen=True):
-    """The files that the task shares with the charm and the other tasks."""
-
-    config: pathlib.Path = keeper_files.INPUTS.path
-    status: pathlib.Path = keeper_status.FILE.path
-    changed: pathlib.Path = keeper_files.SNAPSHOTS_CHANGED.path
 
 
 class LocalSnapshots:
@@ -66,122 +59,145 @@ class LocalSnapshots:
 
     def __init__(
         self,
-        paths: SnapshotPaths,
-        trigger_hook: Callable[[], object] = lambda: None,
+        trigger_hook: Callable[[], object],
+        config: pathlib.Path = keeper_files.INPUTS.path,
+        status: pathlib.Path = keeper_status.FILE.path,
         host: KeeperHost = REAL,
     ) -> None:
+        self._trigger_hook = trigger_hook
+        self._inputs = keeper_files.INPUTS.at(config)
+        self._status_file = keeper_status.FILE.at(status)
         self._etcd = host.etcd
         self._clock = host.clock
-        self._paths = paths
-        self._trigger_hook = trigger_hook
-        self._memory = Polls()
+        self._progress = schedule.ScheduleProgress()
         self._first_data = changes.FirstData()
+        self._database_size = 0  # in bytes, or 0 if this unit's member was not serving
         self._announced: set[str] = set()
         self.status: LocalStatus | None = None
+        # Monotonic times.
+        self._measured_at = self._sampled_at = self._checked_at = -math.inf
+        self._due_since = math.inf  # since when a snapshot has been waiting
+        self._short_since = math.inf  # since when the disk has lacked its reserve
 
     def poll(self, inputs: keeper_files.Inputs) -> None:
         """Free space if necessary, take a snapshot if one is due, and announce any change."""
         config = inputs.config
         store = LocalStore(config.data_root)
-        status = keeper_status.FILE.at(self._paths.status).read()
+        status = self._status_file.read()
         try:
-            with contextlib.ExitStack() as stack:
-                connect = functools.cache(
-                    lambda: stack.enter_context(self._etcd.connect_local(config))
-                )
-                view = self._observe(config, status, MemberReply(), ())
-                while not isinstance(step := local_policy.next_step(view), EndPoll):
-                    member = self._perform(step, view, connect)
-                    view = self._observe(config, status, member, (*view.done, type(step)))
-            if step.error:
-                self._fail(step.error, status)
-            elif step.sound:
-                progress = schedule.ScheduleProgress(unchanged_at=step.unchanged_at)
-                self._remember(progress=progress, due_since=math.inf)
-                self.status = LocalStatus()
+            self._free_space(config, store, inputs.hold)
+            if config.takes_local_snapshots(status):
+                self._keep_current(config, store, inputs.hold)
+            else:
+                if config.remote and status.verified_id and self._may_prune(config):
+                    old = policy.select_superseded(_read_manifests(store), self._clock.time())
+                    _delete(store, old, "the remote has backups")
+                self._succeed()
         except _CancelledError:
             log.info("Cancelled a local snapshot, because an operation on the cluster has begun")
         except (errors.EtcdError, RemoteError, OSError) as error:
             self._fail(error, status)
         self._announce(store)
 
-    def _observe(
-        self, config: Config, status: Status, member: MemberReply, done: tuple[type[Step], ...]
-    ) -> LocalView:
-        snapshots = tuple(LocalStore(config.data_root).read())
-        last = next((each.manifest for each in snapshots if not each.manifest.damage), None)
-        size, _, free = shutil.disk_usage(config.data_root) if snapshots else (0, 0, 0)
-        takes = config.takes_local_snapshots(status)
-        view = LocalView(
-            now=self._clock.time(),
-            uptime=self._clock.monotonic(),
-            config=config,
-            status=status,
-            hold=self._read_hold(),
-            token=self._etcd.served_token(config) if takes else None,
-            snapshots=snapshots,
-            disk_size=size,
-            disk_free=free,
-            memory=self._memory,
-            member=member,
-            awaits_keys=last is not None and self._first_data.is_awaited(last),
-            first_data_at=self._first_data.unsaved_since(last) if last else 0.0,
-            done=done,
-        )
-        since = min(self._memory.short_since, view.uptime)
-        self._remember(short_since=since if view.is_short else math.inf)
-        return structs.replace(view, memory=self._memory)
+    def _free_space(self, config: Config, store: LocalStore, hold: Hold) -> None:
+        """Delete the oldest snapshots if the disk is short of space, and that helps."""
+        snapshots = _read_manifests(store)
+        if not snapshots or hold is Hold.RESTORE:  # A restore may need any snapshot.
+            self._short_since = math.inf
+            return
+        now = self._clock.monotonic()
+        size, _, free = shutil.disk_usage(config.data_root)
 
-    def _perform(self, step: Step, view: LocalView, connect: Callable[[], Client]) -> MemberReply:
-        """Perform a step, and return what is known of the member afterwards."""
-        config = view.config
-        store = LocalStore(config.data_root)
-        match step:
-            case local_policy.Measure():
-                self._remember(database_size=0, measured_at=view.uptime)
-                with contextlib.suppress(errors.EtcdError):
-                    here = connect().status(config.local)
-                    self._remember(database_size=here.db_size if here.leader else 0)
-            case local_policy.Delete():
-                for each in step.snapshots:
-                    log.warning("Deleting the snapshot %s, because %s", each.id, step.reason)
-                    each.delete()
-            case local_policy.CheckFiles():
-                self._mark_damaged(store)
-                self._remember(checked_at=self._clock.monotonic())
-            case local_policy.FindKeys():
-                self._remember(sampled_at=view.uptime)
-                with contextlib.suppress(errors.EtcdError):
-                    self._first_data.poll(connect(), step.last, view.now)
-            case local_policy.AskMember():
-                self._remember(due_since=min(self._memory.due_since, view.uptime))
-                return self._ask_member(config, connect())
-            case local_policy.AskOthers():
-                return structs.replace(view.member, others_busy=_is_any_busy(connect()))
-            case local_policy.CheckChanged():
-                last = step.last
-                same = changes.is_up_to_date(
-                    connect(), config.local, last, last.taken_at, view.now
-                )
-                return structs.replace(view.member, unchanged=same)
-            case local_policy.Take():
-                taken = self._take(config, connect(), store, view.member.size)
-                log.info("Took the snapshot %s", taken.id)
-            case local_policy.PruneSnapshots():
-                store.delete_expired(view.now)
-            case EndPoll():
-                raise AssertionError(step)
-        return view.member
+        def select() -> list[Manifest]:
+            short = policy.is_short(size, free, self._database_size, hold)
+            self._short_since = min(self._short_since, now) if short else math.inf
+            short_for = now - self._short_since
+            return policy.select_for_space(snapshots, size, free, self._database_size, short_for)
 
-    def _remember(self, **changes: object) -> None:
-        self._memory = structs.replace(self._memory, **changes)
+        # Before the last snapshot goes, make sure that the member is still serving.
+        if now - self._measured_at >= _STATUS_INTERVAL or len(select()) == len(snapshots):
+            self._measured_at = now
+            self._database_size = 0
+            with contextlib.suppress(errors.EtcdError), self._etcd.connect_local(config) as client:
+                here = client.status(config.local)
+                self._database_size = here.db_size if here.leader else 0
+        _delete(store, select(), "the data disk is filling up")
+
+    def _keep_current(self, config: Config, store: LocalStore, hold: Hold) -> None:
+        """Take a snapshot if one is due, and it would add anything to the last."""
+        token = self._etcd.served_token(config)
+        if token is None or hold is Hold.RESTORE:
+            return
+        self._check_files(config, store)
+        last = policy.find_last(_read_manifests(store), token)
+        if not self._is_due(config, last, token):
+            if not self._progress.failures:
+                self._succeed(self._progress.unchanged_at)
+            return
+        with self._etcd.connect_local(config) as client:
+            if not self._has_turn(config, client, hold):
+                return
+            now = self._clock.time()
+            if last and changes.is_up_to_date(client, config.local, last, now):
+                self._succeed(unchanged_at=now)
+                return
+            log.info("Took the snapshot %s", self._take(config, client, store, hold).id)
+        # The first snapshot after a restore replaces none, because the operator may be trying one
+        # snapshot after another.
+        if last and self._may_prune(config):
+            store.delete_expired(self._clock.time())
+        self._succeed()
+
+    def _is_due(self, config: Config, last: Manifest | None, token: str) -> bool:
+        now = self._clock.time()
+        progress = self._progress
+        if last:
+            stale = self._clock.monotonic() - self._sampled_at >= _STATUS_INTERVAL
+            if stale and self._first_data.is_awaited(last):
+                self._sampled_at = self._clock.monotonic()
+                with (
+                    contextlib.suppress(errors.EtcdError),
+                    self._etcd.connect_local(config) as own,
+                ):
+                    self._first_data.poll(own, last, now)
+            first_data_at = self._first_data.unsaved_since(last)
+            progress = structs.replace(
+                progress, taken_at=last.taken_at, first_data_at=first_data_at
+            )
+        return now >= _read_schedule(config).due_at(progress, token, now)
+
+    def _has_turn(self, config: Config, client: Client, hold: Hold) -> bool:
+        """Return whether neither another member nor an operation on the cluster goes first."""
+        self._due_since = min(self._due_since, self._clock.monotonic())
+        overdue = self._clock.monotonic() - self._due_since > policy.MAX_WAIT
+        try:
+            own = client.status(config.local).member_id
+            voters = [each for each in client.members().members if not each.learner]
+        except errors.EtcdError as error:
+            # The unit's status reports a member that is not serving. But it may be only the keeper
+            # that cannot connect.
+            if overdue and not (isinstance(error, errors.NoQuorumError) or self._etcd.is_down()):
+                raise
+            return False
+        ids = [each.id for each in voters]
+        if own not in ids or not policy.may_start(ids.index(own), len(ids), self._clock.time()):
+            return False
+        return overdue or not (hold in policy.OPERATIONS or _is_any_busy(client, voters))
+
+    def _may_prune(self, config: Config) -> bool:
+        return not config.keeps_local_snapshots and self._inputs.read().hold is not Hold.RESTORE
+
+    def _succeed(self, unchanged_at: float = 0.0) -> None:
+        """Record that no snapshot is missing, so any earlier failure is over."""
+        self._progress = schedule.ScheduleProgress(unchanged_at=unchanged_at)
+        self._due_since = math.inf
+        self.status = LocalStatus()
 
     def _fail(self, error: Exception, before: Status) -> None:
         if str(error) != before.local_error:
             log.warning("Local snapshots are failing: %s", error)
-        failures = self._memory.progress.failures + 1
-        progress = schedule.ScheduleProgress(failed_at=self._clock.time(), failures=failures)
-        self._remember(progress=progress)
+        failures = self._progress.failures + 1
+        self._progress = schedule.ScheduleProgress(failed_at=self._clock.time(), failures=failures)
         stuck = before.local_stuck or failures >= _LASTING or isinstance(error, errors.TargetError)
         self.status = LocalStatus(str(error), stuck)
 
@@ -189,36 +205,32 @@ class LocalSnapshots:
         """Trigger a hook if the snapshots that the charm publishes may have changed."""
         found = {each.id for each in store.read_sound() if each.manifest.revision > 1}
         if found != self._announced:
-            keeper_files.SNAPSHOTS_CHANGED.at(self._paths.changed).write("")
             self._trigger_hook()
         self._announced = found
 
-    def _read_hold(self) -> Hold:
-        return keeper_files.INPUTS.at(self._paths.config).read().hold
+    def _check_files(self, config: Config, store: LocalStore) -> None:
+        """Read the newest snapshots until one is intact, and mark the others as damaged.
 
-    def _mark_damaged(self, store: LocalStore) -> None:
+        An idle cluster keeps its newest snapshot for ever, so this is done once in each interval.
+        """
+        interval = max(config.local_snapshot_interval, _CHECK_INTERVAL)
+        if self._clock.monotonic() - self._checked_at < interval:
+            return
         for each in store.read_sound():
             if each.is_intact():
-                return
+                break
             log.warning("The snapshot %s is damaged. Check this unit's disk", each.id)
             error = errors.BadHashError("its file has changed since it was stored")
             each.update_manifest(each.manifest.with_damage(error))
-            self._remember(progress=schedule.ScheduleProgress())
+            self._progress = schedule.ScheduleProgress()
+        self._checked_at = self._clock.monotonic()
 
-    def _ask_member(self, config: Config, client: Client) -> MemberReply:
-        try:
-            here = client.status(config.local)
-            voters = [each.id for each in client.members().members if not each.learner]
-        except errors.EtcdError as error:
-            outage = isinstance(error, errors.NoQuorumError) or self._etcd.is_down()
-            return MemberReply(error=None if outage else error)
-        position = voters.index(here.member_id) if here.member_id in voters else None
-        return MemberReply(position, len(voters), here.db_size)
-
-    def _take(self, config: Config, client: Client, store: LocalStore, size: int) -> LocalSnapshot:
+    def _take(
+        self, config: Config, client: Client, store: LocalStore, hold: Hold
+    ) -> LocalSnapshot:
         create.remove_stale_directories(pathlib.Path(config.workdir))
         disk = shutil.disk_usage(config.data_root)
-        hold = self._read_hold()
+        size = client.status(config.local).db_size
         needed, margin = policy.space_to_take(disk.total, size)
         if disk.free + store.make_room(needed - disk.free, keep=1) < needed:
             raise errors.TargetError(
@@ -227,20 +239,34 @@ class LocalSnapshots:
             )
 
         def give_way() -> None:
-            if (current := self._read_hold()) is not hold and current in local_policy.OPERATIONS:
+            if (current := self._inputs.read().hold) is not hold and current in policy.OPERATIONS:
                 raise _CancelledError
             if files.missing_bytes(config.data_root, 0, margin):
                 raise errors.TargetError(f"{config.data_root} is nearly full. Free some space")
 
         with self._etcd.stage_local_snapshot(config, client, size, give_way) as staged:
-            return store.add(*staged, local_policy.read_schedule(config).shortest_gap)
+            return store.add(*staged, _read_schedule(config).shortest_gap)
 
 
-def _is_any_busy(client: Client) -> bool:
+def _read_schedule(config: Config) -> schedule.Schedule:
+    return schedule.Schedule(config.local_snapshot_interval, config.local_snapshot_cron)
+
+
+def _read_manifests(store: LocalStore) -> list[Manifest]:
+    return [each.manifest for each in store.read()]
+
+
+def _delete(store: LocalStore, doomed: Collection[Manifest], reason: str) -> None:
+    for each in reversed(store.read() if doomed else []):
+        if each.manifest in doomed:
+            log.warning("Deleting the snapshot %s, because %s", each.id, reason)
+            each.delete()
+
+
+def _is_any_busy(client: Client, voters: Collection[Member]) -> bool:
     """Return whether a voter is busy or a defragmentation is under way, or that is unknown."""
     with contextlib.suppress(errors.EtcdError):
         if not client.granted_ttl(lease_locks.DEFRAG.lease):
-            voters = (each for each in client.members().members if not each.learner)
             return any(_is_busy(client, url) for each in voters for url in each.client_urls[:1])
     return True
 

@@ -32,6 +32,12 @@ TASKS_FILE = StateFile(
     durability=Durability.ATOMIC,
     folder_mode=0o755,
 )
+REQUESTED = StateFile(
+    files.MEMORY / "keeper-request",
+    state_file.FLAG,
+    default="",
+    durability=Durability.IN_PLACE,
+)
 
 
 class HookTrigger:
@@ -45,14 +51,11 @@ class HookTrigger:
         self._requested.set()
 
     def deliver(self) -> None:
-        """Wait for a request, and trigger the hook.
-
-        Raises:
-            errors.ToolError: the hook cannot be triggered. The next call tries again.
-        """
+        """Wait for a request, and trigger a full reconcile. After an error, the next call does."""
         if self._requested.wait(_IDLE_WAIT):
             self._requested.clear()
             try:
+                REQUESTED.write("")
                 juju_exec.trigger_hook()
             except Exception:
                 self._requested.set()

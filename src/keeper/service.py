@@ -157,7 +157,7 @@ def main() -> int:
         return 0  # systemd restarts the keeper, in a sandbox that includes the new data root.
     hooks = reporting.HookTrigger()
     started_with = _code_ctime()
-    snapshots = local_snapshots.LocalSnapshots(local_snapshots.SnapshotPaths(), hooks.request)
+    snapshots = local_snapshots.LocalSnapshots(hooks.request)
     scheduler = BackupScheduler(hooks.request, local_status=lambda: snapshots.status)
 
     def step() -> float:

@@ -8,10 +8,13 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from cluster.maintenance import room
+from cluster.maintenance.model import Hold
 from values import durations
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
+
+    from backup.catalog.manifest import Manifest
 
 COUNT = 5
 """The number of snapshots that a unit keeps."""
@@ -21,6 +24,10 @@ MAX_AGE_WITH_REMOTE = 7 * durations.DAY
 """The age at which a snapshot is deleted once a remote has a verified backup."""
 SHORTAGE_WAIT = 600.0
 """How long the reserve may be in use, as by a defragmentation, before snapshots are deleted."""
+OPERATIONS = (Hold.RESTORE, Hold.RESTART, Hold.UPGRADE)
+"""The operations on the cluster to which a snapshot gives way."""
+MAX_WAIT = 3600.0
+"""How long a snapshot waits for other work, which may be stuck."""
 _SLOT = 10.0
 _NEGLIGIBLE = room.WAL_FILE  # Less free space than this is of no use to etcd.
 
@@ -33,6 +40,20 @@ def may_start(position: int, members: int, now: float) -> bool:
     """
     slot, elapsed = divmod(now, _SLOT)
     return slot % members == position and elapsed < _SLOT / 2
+
+
+def find_last(snapshots: Sequence[Manifest], token: str) -> Manifest | None:
+    """Return the newest sound snapshot, unless it is from before a restore.
+
+    `snapshots` are newest first, and `token` is that of the unit's data.
+    """
+    last = next((each for each in snapshots if not each.damage), None)
+    return last if last and last.token == token else None
+
+
+def select_superseded(snapshots: Sequence[Manifest], now: float) -> list[Manifest]:
+    """Return the snapshots to delete once a remote has a verified backup."""
+    return [each for each in snapshots if now - each.taken_at > MAX_AGE_WITH_REMOTE]
 
 
 def select_kept(snapshots: Sequence[tuple[float, float]]) -> list[int]:
@@ -74,6 +95,28 @@ def _space_for_operations(database_size: int) -> int:
     That also covers a defragmentation or an upgrade.
     """
     return room.restore_space(database_size) + database_size
+
+
+def is_short(disk_size: int, free: int, database_size: int, hold: Hold) -> bool:
+    """Return whether the disk lacks its reserve. An operation may use that as long as it takes."""
+    return free < reserve(disk_size, database_size) and hold not in OPERATIONS
+
+
+def select_for_space(
+    snapshots: Sequence[Manifest], disk_size: int, free: int, database_size: int, short_for: float
+) -> list[Manifest]:
+    """Return the snapshots to delete for space: the damaged ones first, and then the oldest.
+
+    `snapshots` are newest first. `database_size` is 0 if the member is not serving. `short_for` is
+    how long `is_short` has held, and is negative if it does not hold.
+    """
+    goals = [room.margin(disk_size)]
+    if short_for >= SHORTAGE_WAIT:
+        goals.append(reserve(disk_size, database_size))
+    best_first = sorted(snapshots, key=lambda each: bool(each.damage))
+    kept = count_to_keep([each.stored_size for each in best_first], free, goals)
+    # While the member is not serving, the newest snapshot may be the last good copy of the data.
+    return best_first[kept if database_size else max(kept, 1) :]
 
 
 def count_to_keep(sizes: Sequence[int], free: int, goals: Sequence[int]) -> int:

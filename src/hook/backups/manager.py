@@ -89,7 +89,6 @@ class BackupProblem(msgspec.Struct, frozen=True):
 
 def record_auth(node: ObservedNode) -> None:
     """On the leader, record in the peer relation whether authentication is enabled."""
-    keeper_files.AUTH_CHANGED.remove()
     if not node.peers.is_leader() or node.members is None:
         return
     try:

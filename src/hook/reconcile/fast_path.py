@@ -108,7 +108,7 @@ def record_idle_state(node: ObservedNode, message: str, relations: tuple[int, ..
 def invalidate() -> None:
     """Make the next `update-status` run a full reconcile."""
     FILE.remove()
-    keeper_files.SNAPSHOTS_CHANGED.remove()
+    reporting.REQUESTED.remove()
 
 
 def reconcile_soon(node: Node) -> None:
@@ -120,8 +120,7 @@ def reconcile_soon(node: Node) -> None:
 def status_if_unchanged() -> str:
     """Return the recorded status message, or "" if anything has changed since."""
     try:
-        flags = (keeper_files.AUTH_CHANGED, keeper_files.SNAPSHOTS_CHANGED)
-        if any(flag.exists() for flag in flags) or drain.has_requests():
+        if reporting.REQUESTED.exists() or drain.has_requests():
             return ""
         # If one of these is missing or damaged, a full reconcile writes it.
         keeper_files.INPUTS.load()

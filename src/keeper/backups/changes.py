@@ -17,8 +17,8 @@ _MAX_EMPTY = 1 << 20  # bytes; a larger database has had data
 _SAMPLE = 4  # keys to read, which is more than the charm itself stores
 
 
-def is_up_to_date(client: Client, local: str, newest: Manifest, taken: float, now: float) -> bool:
-    """Return whether another backup would add nothing to `newest`, from the Unix time `taken`.
+def is_up_to_date(client: Client, local: str, newest: Manifest, now: float) -> bool:
+    """Return whether another backup would add nothing to `newest`.
 
     `local` is the client URL of this unit's member.
     """
@@ -26,7 +26,7 @@ def is_up_to_date(client: Client, local: str, newest: Manifest, taken: float, no
     before = (newest.cluster_id, newest.revision)
     current = (here.cluster_id, client.revision())
     return (
-        schedule.can_skip_backup(before, current, taken, now)
+        schedule.can_skip_backup(before, current, newest.taken_at, now)
         and newest.has_same_minor(here.version)
         # Enabling authentication creates no revision.
         and not auth.differs(client, auth_history.state_of(newest))

@@ -24,7 +24,7 @@ from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import Stamp
 from etcd.offline import snapshot
 from keeper import host, local_snapshots
-from keeper.local_snapshots import LocalSnapshots, SnapshotPaths
+from keeper.local_snapshots import LocalSnapshots
 from machine import processes
 from support import keeper_config, local_store
 from support.any_record import replace
@@ -40,21 +40,23 @@ class Unit:
 
     def __init__(self, etcd, folder) -> None:
         self.folder, self.store, self.room = folder, LocalStore(folder), DISK
-        self.paths = SnapshotPaths(*(folder / name for name in SnapshotPaths.__struct_fields__))
+        self.inputs, self.status, self.hooks = folder / "inputs", folder / "status", []
         self.config = keeper_config.build(
             local=etcd.endpoint, tls=etcd.config.server_tls, folder=folder
         )
         self.configure(remote="", local_snapshot_interval=3600.0)
         DataRoot(folder, None).create_current(Stamp("t", 1, None))
         self.host = host.KeeperHost(etcd=host.EtcdAccess(folder / "lock"))
-        self.task = LocalSnapshots(self.paths, host=self.host)
+        self.task = LocalSnapshots(
+            lambda: self.hooks.append(True), self.inputs, self.status, self.host
+        )
 
     def configure(self, **changes) -> None:
         self.config = replace(self.config, **changes)
-        keeper_config.write(self.paths.config, self.config)
+        keeper_config.write(self.inputs, self.config)
 
     def hold(self, hold: Hold) -> None:
-        keeper_config.write(self.paths.config, self.config, hold=hold)
+        keeper_config.write(self.inputs, self.config, hold=hold)
 
     def fill(self, count: int, taken_at: float = LONG_AGO) -> list[LocalSnapshot]:
         return [local_store.add(self.folder, taken_at) for _ in range(count)][::-1]
@@ -67,7 +69,7 @@ class Unit:
         return self.room - sum(each.manifest.stored_size for each in self.store.read())
 
     def poll(self) -> list[LocalSnapshot]:
-        self.task.poll(keeper_config.read(self.paths.config))
+        self.task.poll(keeper_config.read(self.inputs))
         return self.store.read()
 
 
@@ -141,7 +143,7 @@ def test_empty_snapshot_is_not_listed(unit):
 def test_snapshot_that_decays_on_disk_is_marked_and_replaced(unit):
     (first,) = unit.poll()
     first.path.write_bytes(bytes(first.manifest.stored_size))
-    unit.task = LocalSnapshots(unit.paths, host=unit.host)
+    unit.task = LocalSnapshots(lambda: None, unit.inputs, unit.status, unit.host)
     replacement, decayed = unit.poll()
     assert decayed.manifest.damage and not replacement.manifest.damage
 
@@ -164,7 +166,7 @@ def test_remote_or_option_stops_snapshots(unit, change):
 def test_snapshots_resume_if_the_remote_has_lost_its_folder(unit):
     unit.configure(remote="remote")
     status = keeper_config.healthy_status(time.time(), mismatch="missing", write_denial="gone")
-    unit.paths.status.write_text(status.to_json())
+    unit.status.write_text(status.to_json())
     assert len(unit.poll()) == 1
 
 
@@ -173,14 +175,14 @@ def test_no_snapshot_expires_while_an_option_is_refused(unit):
     unit.configure(keeps_local_snapshots=True)
     assert unit.poll()[1:] == old
     unit.configure(remote="remote")
-    unit.paths.status.write_text(keeper_config.healthy_status(time.time()).to_json())
+    unit.status.write_text(keeper_config.healthy_status(time.time()).to_json())
     assert unit.poll()[1:] == old
 
 
 def test_old_snapshots_go_once_the_remote_is_verified(unit):
     unit.fill(2)
     unit.configure(remote="remote")
-    unit.paths.status.write_text(keeper_config.healthy_status(time.time()).to_json())
+    unit.status.write_text(keeper_config.healthy_status(time.time()).to_json())
     assert unit.fill(1, time.time()) == unit.poll()
 
 
@@ -228,7 +230,7 @@ def test_no_snapshot_is_deleted_during_a_restore(unit, monkeypatch, cause):
     monkeypatch.setattr(policy, "_NEGLIGIBLE", 1)
     if cause == "age":
         unit.configure(remote="remote")
-        unit.paths.status.write_text(keeper_config.healthy_status(time.time()).to_json())
+        unit.status.write_text(keeper_config.healthy_status(time.time()).to_json())
     else:
         unit.room = room.WAL_KEPT
     unit.hold(Hold.RESTORE)
@@ -259,10 +261,7 @@ def test_small_snapshots_stay_on_a_tight_disk(unit):
 
 
 def test_change_of_the_snapshots_triggers_one_hook(unit):
-    hooks = []
-    unit.task = LocalSnapshots(
-        unit.paths, lambda: hooks.append(unit.paths.changed.exists()), unit.host
-    )
+    hooks = unit.hooks
     unit.configure(local_snapshot_interval=0.0)
     assert not unit.poll() and not hooks
     (added,) = unit.fill(1)

@@ -16,7 +16,6 @@ from ops import testing
 
 import charm
 import errors
-from backup import keeper_files
 from cluster.access import trust
 from cluster.ca import rotation
 from cluster.model import versions
@@ -103,7 +102,6 @@ class Site:
         monkeypatch.setattr(goal_state, "is_leader", lambda: True)
         monkeypatch.setattr(service, "needs_restart", lambda: self._loaded != self._trusted())
         monkeypatch.setattr(repair_log.FILE, "path", self.folder / "repairs.json")
-        monkeypatch.setattr(keeper_files.AUTH_CHANGED, "path", self.folder / "auth-changed")
         monkeypatch.setattr(versions, "_PREFIX_FIXES", ())  # The tests run on any etcd.
         monkeypatch.setattr(trust, "SETTLE", 0.0)
         monkeypatch.setattr(rotation, "RELATION_DELAY", 0.0)

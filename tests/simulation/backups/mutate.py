@@ -33,7 +33,7 @@ MODULES = (
     *("backup.catalog.write_access", "backup.catalog.write_access"),
     *("backup.continuity.assessment", "backup.continuity.expiry"),
     *("backup.pitr.choice", "backup.pitr.pruning"),
-    *("keeper.backups.policy", "keeper.backups.copy_policy", "keeper.backups.local_policy"),
+    *("keeper.backups.policy", "keeper.backups.copy_policy", "backup.local.policy"),
     *("keeper.archiver.policy", "keeper.archiver.start"),
 )
 _OPPOSITES = (

@@ -14,7 +14,7 @@ from backup.standby.mirror import Mirror
 from cluster.analysis import revision_bump
 from cluster.model.generation import Generation, Source, SourceDetail, Survivor
 from keeper.backups.scheduler import BackupScheduler
-from keeper.local_snapshots import LocalSnapshots, SnapshotPaths
+from keeper.local_snapshots import LocalSnapshots
 from keeper.standby.tasks import StandbyTasks
 from simulation.backups import duties, etcd, invariants, juju
 from simulation.backups.world import DAY, FOLDER, HOUR, Application, Killed, Machine, Violation
@@ -85,7 +85,7 @@ class Runner:
         status = machine.status_file
         paths = (keeper_files.INPUTS.path, status, status.with_name("manifests"))
         machine.keeper = BackupScheduler(lambda: None, *paths, etcd.HOST)
-        machine.local_snapshots = LocalSnapshots(SnapshotPaths(), host=etcd.HOST)
+        machine.local_snapshots = LocalSnapshots(lambda: None, host=etcd.HOST)
 
     def _poll_local_snapshots(self, machine: Machine) -> None:
         """Poll in the machine's time slot, and check that it has snapshots if it needs them."""

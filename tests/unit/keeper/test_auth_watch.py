@@ -11,7 +11,7 @@ import pytest
 from backup import keeper_files, worker
 from hook.backups.manager import record_auth
 from keeper import auth_watch
-from support import fake_unit, keeper_config, state_files
+from support import fake_unit, keeper_config
 
 
 @dataclasses.dataclass
@@ -32,7 +32,6 @@ def leader(tmp_path, monkeypatch):
     """A leader whose keeper triggers a hook that runs at once."""
     etcd = Etcd()
     monkeypatch.setattr(worker, "cluster_from_config", lambda _: etcd)
-    state_files.redirect(monkeypatch, tmp_path, keeper_files.AUTH_CHANGED)
     keeper_files.INPUTS.write(keeper_config.inputs(keeper_config.build(is_leader=True)))
     seen = types.SimpleNamespace(etcd=types.SimpleNamespace(members=()))
     node = fake_unit.create(tmp_path, fake_unit.Peers(leader=True), online=etcd, seen=seen)
@@ -46,7 +45,6 @@ def test_enabling_auth_is_recorded_after_one_poll(leader):
     leader.etcd.enabled = True
     leader.watch.poll(keeper_files.INPUTS.read())
     assert leader.node.peers.state() == {"authentication": "on"}
-    assert not keeper_files.AUTH_CHANGED.exists()
 
 
 def test_polling_slows_down_while_auth_is_enabled(leader):

@@ -19,7 +19,7 @@ from support.any_record import replace
 
 @pytest.fixture(autouse=True)
 def _files(tmp_path, monkeypatch):
-    declared = keeper_status.FILE, archiver_status.FILE, reporting.TASKS_FILE
+    declared = keeper_status.FILE, archiver_status.FILE, reporting.TASKS_FILE, reporting.REQUESTED
     state_files.redirect(monkeypatch, tmp_path, *declared)
     monkeypatch.setattr(background, "_tasks", {})
     monkeypatch.setattr(background, "_MIN_FAILING_TIME", 0.0)

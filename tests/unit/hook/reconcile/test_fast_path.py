@@ -25,7 +25,7 @@ from hook.reconcile import fast_path, observe
 from hook.unit_status import UnitStatus
 from keeper import reporting
 from keeper.maintenance import store as maintenance_store
-from machine import apt
+from machine import apt, juju_exec
 from support import state_files
 from support.any_record import replace
 from tls import certificate, pem_files
@@ -176,9 +176,11 @@ def test_failing_backups_need_reconcile(unit, monkeypatch, tmp_path):
     assert fast_path.status_if_unchanged() == ""
 
 
-def test_changed_local_snapshots_need_one_reconcile(unit, monkeypatch, tmp_path):
-    monkeypatch.setattr(keeper_files.SNAPSHOTS_CHANGED, "path", tmp_path / "changed")
-    keeper_files.SNAPSHOTS_CHANGED.path.touch()
+def test_keeper_request_needs_one_reconcile(unit, monkeypatch, tmp_path):
+    state_files.redirect(monkeypatch, tmp_path, reporting.REQUESTED, juju_exec.WAKE)
+    trigger = reporting.HookTrigger()
+    trigger.request()
+    trigger.deliver()
     assert fast_path.status_if_unchanged() == ""
     fast_path.invalidate()
     fast_path.record_idle_state(unit.node, MESSAGE)
