@@ -1,8 +1,8 @@
 """Decides when the secondary remote is brought up to date, and how. There is no I/O here.
 
-In a round, the replicator performs `next_step(view)` until the step is `EndRound`. A round copies
-at most one backup, or one batch of segments for each cluster, and the next one follows at once if
-more is left. Times are Unix times, and durations are in seconds.
+A round copies at most one backup, or one batch of segments for each cluster, and the next one
+follows at once if more is left. `copies` is the assessment of the secondary remote. Times are Unix
+times, and durations are in seconds.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from backup.pitr.recovery_points import RecoveryPoints
 from keeper.backups.status import CopyStatus
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
+    from collections.abc import Iterable, Mapping, Sequence
 
     from backup.catalog.listing import Listing
     from backup.catalog.manifest import Manifest
@@ -102,185 +102,81 @@ class Archives(NamedTuple):
     copy: tuple[Segment, ...]
 
 
-class ListCopies(msgspec.Struct, frozen=True):
-    """List the backups on the secondary remote, and assess them."""
+def find_refusal(job: CopyJob, copies: Assessment) -> str:
+    """Return why the round must not continue, or "". Only listing needs no right to write."""
+    return copies.denial if job.elected or copies.mismatch == missing.CAUSE else ""
 
 
-class ListArchives(msgspec.Struct, frozen=True):
-    """List the segments on both remotes."""
+def lacks_revert_marker(job: CopyJob, copies: Assessment) -> bool:
+    """Return whether a standby cannot see in the copies that the cluster went back in time."""
+    unmarked = job.primary.listing.reverted - copies.listing.reverted
+    return job.primary.cluster_id in unmarked and bool(copies.listing.authentic)
 
 
-class MarkReverted(msgspec.Struct, frozen=True):
-    """Record on the secondary remote that the cluster went back in time, for a standby."""
+def shares_every_history(job: CopyJob, copies: Assessment) -> bool:
+    """Return whether the backups alone show that no cluster is forked, without the archives."""
+    both = secondary.merge_listings(job.primary.listing, copies.listing)
+    return job.primary.listing.cluster_ids <= forks.list_shared(both)
 
 
-class ClaimCopies(msgspec.Struct, frozen=True):
-    """Write the owner file. If that is `required`, nothing is copied without it."""
-
-    required: bool
-
-
-class SetPins(msgspec.Struct, frozen=True):
-    """Write these pins, by backup ID, and delete those that are None."""
-
-    pins: Mapping[str, BackupPin | None]
-
-
-class CopyBackup(msgspec.Struct, frozen=True):
-    """Copy a backup byte for byte."""
-
-    backup: Manifest
-
-
-class CopySegments(msgspec.Struct, frozen=True):
-    """Copy these batches, and write the index of the newest copies."""
-
-    batches: tuple[tuple[Segment, ...], ...]
-
-
-class PruneCopies(msgspec.Struct, frozen=True):
-    """Delete these segments and backups, and the files of interrupted uploads."""
-
-    segments: tuple[Segment, ...]
-    backup_ids: frozenset[str]
-
-
-class Refuse(msgspec.Struct, frozen=True):
-    """Fail the round with this message."""
-
-    message: str
-
-
-class EndRound(msgspec.Struct, frozen=True):
-    """End the round. With `more`, the next one follows at once."""
-
-    status: CopyStatus
-    more: bool = False
-
-
-Step = (
-    ListCopies | ListArchives | MarkReverted | ClaimCopies | SetPins | CopyBackup | CopySegments
-    | PruneCopies | Refuse | EndRound
-)  # fmt: skip
-
-
-class CopyView(msgspec.Struct, frozen=True):
-    """Everything that the next step of a round depends on.
-
-    Attributes:
-        copies: the assessment of the secondary remote, or None if it must be listed.
-        archives: both archives as they were before this round copied, or None until listed.
-        copied: the number of segments that this round has copied.
-        reached: the time up to which the secondary remote has the changes, or 0.
-        damaged: the time and the error, by ID, of the backups that could not be copied. The error
-            is "" if retention has deleted the backup meanwhile.
-        restoring: a restore is being prepared, so units may still download anything. Or one has
-            replaced the cluster during this round, whose job does not know that.
-        awaits_manifest: a copy's manifest is unreadable, and that backup may need old segments.
-        done: the steps that this round has performed.
-    """
-
-    now: float
-    job: CopyJob
-    copies: Assessment | None = None
-    archives: Archives | None = None
-    copied: int = 0
-    reached: float = 0.0
-    damaged: Mapping[str, tuple[float, str]] = {}
-    restoring: bool = False
-    awaits_manifest: bool = False
-    done: tuple[type[Step], ...] = ()
-
-
-def next_step(view: CopyView) -> Step:
-    """Return what the round does next."""
-    job = view.job
-    copies = view.copies
-    if copies is None:
-        return ListCopies()
-    if copies.mismatch == missing.CAUSE or (job.elected and copies.denial):
-        return Refuse(copies.denial)
+def assess_both(job: CopyJob, copies: Assessment, archives: Archives) -> Assessment:
+    """Return the assessment of both remotes together, which names the forked clusters."""
     primary = job.primary
-    unmarked = primary.cluster_id in primary.listing.reverted - copies.listing.reverted
-    if unmarked and copies.listing.authentic and MarkReverted not in view.done:
-        return MarkReverted()
-    if not job.elected:
-        return _finish(view, copies, _list_lacking(view, copies, frozenset()))
-
     both = secondary.merge_listings(primary.listing, copies.listing)
-    if view.archives is None and not primary.listing.cluster_ids <= forks.list_shared(both):
-        return ListArchives()  # They help to show whether the remotes share one history.
-    segments = archive.merge_segments(*view.archives) if view.archives else ()
+    segments = archive.merge_segments(*archives)
     stored = structs.replace(primary.stored, listing=both, segments=segments)
-    merged = assess(stored, primary.claimant, primary.cluster_id)
-    if primary.cluster_id in merged.forked:
-        return Refuse(merged.fork_message)
-    return _maintain_records(view, copies) or _copy(view, copies, merged.forked)
+    return assess(stored, primary.claimant, primary.cluster_id)
 
 
-def _maintain_records(view: CopyView, copies: Assessment) -> Step | None:
-    if not copies.is_recorded and ClaimCopies not in view.done:
-        return ClaimCopies(required=not copies.is_claimed)
-    primary = view.job.primary.listing
+def diff_pins(job: CopyJob, copies: Assessment) -> dict[str, BackupPin | None]:
+    """Return the pins to write, by backup ID, with None for those to delete."""
+    primary = job.primary.listing
     shared = {m.id for m in copies.listing.manifests} & {m.id for m in primary.manifests}
     wanted = {each: primary.pins.get(each) for each in sorted(shared)}
-    pins = {each: pin for each, pin in wanted.items() if copies.listing.pins.get(each) != pin}
-    return SetPins(pins) if pins and SetPins not in view.done else None
+    return {each: pin for each, pin in wanted.items() if copies.listing.pins.get(each) != pin}
 
 
-def _copy(view: CopyView, copies: Assessment, forked: frozenset[int]) -> Step:
-    """Return the next step that copies or prunes. Nothing of the `forked` clusters is copied."""
-    lacking = _list_lacking(view, copies, forked)
-    waiting = [each for each in lacking if _find_damage(view, each) is None]
-    if waiting and CopyBackup not in view.done:
-        return CopyBackup(waiting[0])
-    if waiting:
-        return _finish(view, copies, lacking, more=True)
-    # The archive is handled even if archiving is off, so that old segments expire here too.
-    if view.archives is None:
-        return ListArchives()
-    usable = tuple(each for each in view.archives.primary if each.cluster_id not in forked)
-    pruning, absent = diff_archives(copies, Archives(usable, view.archives.copy), view.now)
-    if CopySegments not in view.done:
-        return CopySegments(split_batches(absent))
-    if PruneCopies not in view.done and not view.restoring:
-        expired = expiry.find_backups(copies, view.now) - pruning.bases - view.job.needed
-        return PruneCopies(() if view.awaits_manifest else pruning.old, expired)
-    return _finish(view, copies, lacking, more=0 < view.copied < len(absent))
+def find_expired(job: CopyJob, copies: Assessment, pruning: Pruning, now: float) -> frozenset[str]:
+    """Return the IDs of the copies that retention deletes, and that nothing else needs."""
+    return expiry.find_backups(copies, now) - pruning.bases - job.needed
 
 
-def _finish(
-    view: CopyView, copies: Assessment, lacking: list[Manifest], *, more: bool = False
-) -> EndRound:
+def select_damaged(failures: Mapping[str, tuple[float, str]], now: float) -> dict[str, str]:
+    """Return the errors of the backups that are not to be tried again yet, by ID.
+
+    `failures` has the time and the error of each backup that could not be copied. The error is ""
+    if retention has deleted the backup meanwhile.
+    """
+    return {each: error for each, (at, error) in failures.items() if at > now - _DAMAGED_RETRY}
+
+
+def describe(
+    copies: Assessment, lacking: Sequence[Manifest], damaged: Mapping[str, str], reached: float
+) -> CopyStatus:
+    """Return the result of a round. `reached` is `CopyStatus.changes_copied_at`."""
     listing = copies.listing
     copied_at = listing.time_of(listing.newest) if listing.newest else 0.0
     # The operator cannot replace a damaged copy that is locked, perhaps for years. Its error would
     # hide later ones, so it ends when a newer backup has a copy.
     reported = (m for m in lacking if m.id not in listing.stored_ids or m.taken_at >= copied_at)
-    status = CopyStatus(
+    return CopyStatus(
         copies=len(listing.manifests),
         copied_at=copied_at,
         uncopied=len(lacking),
-        changes_copied_at=view.reached,
-        copy_error=next(filter(None, (_find_damage(view, each) for each in reported)), ""),
+        changes_copied_at=reached,
+        copy_error=next(filter(None, (damaged.get(each.id) for each in reported)), ""),
     )
-    return EndRound(status, more)
 
 
-def _find_damage(view: CopyView, backup: Manifest) -> str | None:
-    """Return the error of a backup that is not to be tried yet, or None if it may be."""
-    at, error = view.damaged.get(backup.id, (0.0, ""))
-    return error if at > view.now - _DAMAGED_RETRY else None
-
-
-def _list_lacking(view: CopyView, copies: Assessment, forked: frozenset[int]) -> list[Manifest]:
+def list_lacking(
+    job: CopyJob, copies: Assessment, forked: frozenset[int], now: float
+) -> list[Manifest]:
     """Return the verified backups that the secondary remote lacks, newest first.
 
     Backups that would expire right after copying are left out, and those that only a lock keeps on
     the primary remote. So are unsigned ones if the application has keys, because copying would
-    give them a valid signature.
+    give them a valid signature. Nothing of the `forked` clusters is copied.
     """
-    job = view.job
     primary = job.primary.listing
     trusted = primary.signed if job.primary.stored.has_keys else primary.manifests
     have = {each.id for each in copies.listing.manifests}
@@ -298,20 +194,21 @@ def _list_lacking(view: CopyView, copies: Assessment, forked: frozenset[int]) ->
     both = both.without({m.id for m in both.manifests} - have - {m.id for m in lacking})
     foreign = primary.foreign | copies.listing.foreign
     after = structs.replace(both, foreign=foreign, owner=copies.listing.owner)
-    expired = expiry.find_backups(_with_contents(copies, after), view.now)
+    expired = expiry.find_backups(_with_contents(copies, after), now)
     # The secondary remote forgets when a cluster was replaced once it has none of its backups.
-    expired |= expiry.find_backups(job.primary, view.now)
+    expired |= expiry.find_backups(job.primary, now)
     return [each for each in lacking if each.id not in expired or each.id in job.needed]
 
 
 def diff_archives(
-    copies: Assessment, archives: Archives, now: float
+    copies: Assessment, archives: Archives, now: float, forked: frozenset[int] = frozenset()
 ) -> tuple[Pruning, list[Segment]]:
     """Return how to prune the secondary remote's archive, and the segments to copy there.
 
     A segment that the primary remote has lost stays on the secondary until it expires.
     """
-    both = dict.fromkeys((*archives.copy, *archives.primary))
+    primary = [each for each in archives.primary if each.cluster_id not in forked]
+    both = dict.fromkeys((*archives.copy, *primary))
     pruning = expiry.plan_archive(_with_contents(copies, copies.listing, both), now)
     gone = set(pruning.old)
     sizes = {each: each.size for each in archives.copy}
@@ -321,7 +218,7 @@ def diff_archives(
         size = sizes.get(segment)
         return size is None or (size != segment.size and -1 not in (size, segment.size))
 
-    absent = (each for each in archives.primary if each not in gone and is_absent(each))
+    absent = (each for each in primary if each not in gone and is_absent(each))
     old = tuple(each for each in archives.copy if each in gone)
     return pruning._replace(old=old), sorted(absent, key=lambda each: each.name)
 

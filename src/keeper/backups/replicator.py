@@ -1,6 +1,6 @@
 """Copies verified backups and the change archive to the secondary remote.
 
-`copy_policy` decides each step, and this module only performs them. Each round runs in a
+`copy_policy` decides what is copied and deleted, and when. Each round runs in a
 background thread, so a remote that hangs delays no backup. A failure is reported and retried, and
 affects nothing else. It is safe for another unit to take over during a round, because both units
 store the same objects under the same names.
@@ -9,9 +9,10 @@ store the same objects under the same names.
 from __future__ import annotations
 
 import contextlib
+import functools
 import logging
 import shutil
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec import structs
 
@@ -26,7 +27,7 @@ from backup.pitr.archive import Archive, Segment
 from backup.remote import error_map, rclone
 from backup.remote.error_map import RemoteError
 from keeper.backups import copy_policy, retention
-from keeper.backups.copy_policy import Archives, CopyJob, CopyView, EndRound, Rounds, Step
+from keeper.backups.copy_policy import Archives, CopyJob, Rounds
 from keeper.backups.retention import UnreadableManifests
 from keeper.backups.status import CopyStatus
 from keeper.host import REAL, KeeperHost
@@ -34,15 +35,24 @@ from machine import files
 
 if TYPE_CHECKING:
     import pathlib
-    from collections.abc import Generator, Iterable, Sequence
+    from collections.abc import Callable, Generator, Iterable, Mapping, Sequence
 
     from backup.catalog.manifest import Manifest
+    from backup.catalog.pins import BackupPin
     from backup.catalog.repository import Catalog
+    from backup.pitr.pruning import Pruning
     from keeper.host import StoreAccess
 
 log = logging.getLogger("etcd-keeper")
 
 _STOP_TIMEOUT = 5.0  # seconds to wait for a running round when the keeper stops
+
+
+class RoundResult(NamedTuple):
+    """The result of a round. With `more`, the next one follows at once."""
+
+    status: CopyStatus
+    more: bool = False
 
 
 class Replicator:
@@ -59,9 +69,10 @@ class Replicator:
         self._segments = SegmentCopier(journal.FILE.beside(cache).path, host.store)
         self._task = background.Task("secondary-copy")
         self._unread = UnreadableManifests()
+        self._awaited = ""  # the result of `_unread.blocking_id` for the last listing
         self._rounds = Rounds()
         self._token: str | None = None  # of this unit's data when the running round was started
-        self._damaged: dict[str, tuple[float, str]] = {}  # see `CopyView.damaged`
+        self._damaged: dict[str, tuple[float, str]] = {}  # see `copy_policy.select_damaged`
         self._status = CopyStatus()
 
     def poll(self, job: CopyJob, now: float) -> CopyStatus:
@@ -87,9 +98,8 @@ class Replicator:
         brief = listed_until and job.elected and job.config.export_fingerprint
         try:
             if brief and self._segments.copy_new(job.config):
-                end = EndRound(
-                    structs.replace(self._status, changes_copied_at=self._segments.reached)
-                )
+                status = structs.replace(self._status, changes_copied_at=self._segments.reached)
+                end = RoundResult(status)
             else:
                 end = self._sync(job)
                 listed_until = 0.0 if end.more else began + copy_policy.LIST_INTERVAL
@@ -109,65 +119,84 @@ class Replicator:
         self._segments.forget()
         self._status = structs.replace(self._status, copy_error=message)
 
-    def _sync(self, job: CopyJob) -> EndRound:
-        """Perform the policy's steps, and return the last one."""
+    def _sync(self, job: CopyJob) -> RoundResult:
+        """List the secondary remote. On the elected unit, also bring it up to date."""
         remote = self._host.store.secondary(job.config)
         if remote is None:
-            return EndRound(CopyStatus())
-        view = CopyView(self._clock.time(), job, damaged=self._damaged)
-        while not isinstance(step := copy_policy.next_step(view), EndRound):
-            view = structs.replace(
-                self._perform(step, view, remote),
-                now=self._clock.time(),
-                restoring=job.elected and self._is_restoring(job.config),
-                done=(*view.done, type(step)),
-            )
-        return step
+            return RoundResult(CopyStatus())
+        catalog = job.config.catalog(remote, self._cache)
+        copies = self._list(job, remote, catalog)
+        if copy_policy.lacks_revert_marker(job, copies):
+            catalog.mark_reverted(job.primary.cluster_id)
+        if not job.elected:
+            return RoundResult(self._describe(job, copies, frozenset()))
+
+        read_archives = functools.cache(lambda: self._segments.read(job.config, remote))
+        forked = _find_forked(job, copies, read_archives)
+        if not copies.is_recorded:
+            copies = self._assess(job, remote, _claim(catalog, copies))
+        if pins := copy_policy.diff_pins(job, copies):
+            copies = self._assess(job, remote, _set_pins(catalog, copies.stored.listing, pins))
+        if backup := self._find_next(job, copies, forked):
+            self._copy_backup(job, remote, backup, copies.stored.listing)
+            copies = self._list(job, remote, catalog)  # Retention needs them in order.
+            forked = _find_forked(job, copies, read_archives)
+            if self._find_next(job, copies, forked):
+                return RoundResult(self._describe(job, copies, forked), more=True)
+
+        # The archive is handled even if archiving is off, so that old segments expire here too.
+        archives = read_archives()
+        pruning, absent = copy_policy.diff_archives(copies, archives, self._clock.time(), forked)
+        batches = copy_policy.split_batches(absent)
+        copied = self._segments.copy(job.config, job.primary.cluster_id, batches, archives.copy)
+        if not self._is_restoring(job.config):
+            copies = self._assess(job, remote, self._prune(job, catalog, copies, pruning))
+        status = self._describe(job, copies, forked, self._segments.reached)
+        return RoundResult(status, more=0 < copied < len(absent))
+
+    def _list(self, job: CopyJob, remote: rclone.Remote, catalog: Catalog) -> Assessment:
+        """List and assess the copies. Raise `RemoteError` if the round must not continue."""
+        listing = catalog.read()
+        self._awaited = self._unread.blocking_id(listing.unreadable, self._clock.monotonic())
+        copies = self._assess(job, remote, listing)
+        if refusal := copy_policy.find_refusal(job, copies):
+            raise RemoteError(error_map.Kind.CONFIG, refusal)
+        return copies
+
+    def _find_next(
+        self, job: CopyJob, copies: Assessment, forked: frozenset[int]
+    ) -> Manifest | None:
+        now = self._clock.time()
+        damaged = copy_policy.select_damaged(self._damaged, now)
+        lacking = copy_policy.list_lacking(job, copies, forked, now)
+        return next((each for each in lacking if each.id not in damaged), None)
+
+    def _describe(
+        self, job: CopyJob, copies: Assessment, forked: frozenset[int], reached: float = 0.0
+    ) -> CopyStatus:
+        now = self._clock.time()
+        damaged = copy_policy.select_damaged(self._damaged, now)
+        lacking = copy_policy.list_lacking(job, copies, forked, now)
+        return copy_policy.describe(copies, lacking, damaged, reached)
 
     def _is_restoring(self, config: keeper_files.Config) -> bool:
-        """Return `CopyView.restoring`. A slow round can outlast a whole restore."""
+        """Return whether units may still download anything, or a restore has outdated the job.
+
+        A slow round can outlast a whole restore.
+        """
         etcd = self._host.etcd
         return etcd.is_restoring(config) or etcd.served_token(config) != self._token
 
-    def _perform(self, step: Step, view: CopyView, remote: rclone.Remote) -> CopyView:
-        """Perform a step, and return the view with its result."""
-        job = view.job
-        config = job.config
-        catalog = config.catalog(remote, self._cache)
-        listing = view.copies.stored.listing if view.copies else catalog.read()
-        match step:
-            case copy_policy.ListCopies():
-                awaited = self._unread.blocking_id(listing.unreadable, self._clock.monotonic())
-                view = structs.replace(view, awaits_manifest=bool(awaited))
-            case copy_policy.ListArchives():
-                return structs.replace(view, archives=self._segments.read(config, remote))
-            case copy_policy.MarkReverted():
-                catalog.mark_reverted(job.primary.cluster_id)
-            case copy_policy.ClaimCopies():
-                assert view.copies  # noqa: S101
-                listing = _claim(catalog, view.copies, required=step.required)
-            case copy_policy.SetPins():
-                listing = _set_pins(catalog, listing, step)
-            case copy_policy.CopyBackup():
-                self._copy_backup(job, remote, step.backup, listing)
-                return structs.replace(view, copies=None)  # Retention needs them in order.
-            case copy_policy.CopySegments():
-                assert view.archives  # noqa: S101
-                have = view.archives.copy
-                count = self._segments.copy(config, job.primary.cluster_id, step.batches, have)
-                return structs.replace(view, copied=count, reached=self._segments.reached)
-            case copy_policy.PruneCopies():
-                self._segments.delete(step.segments)
-                gone, _ = retention.delete_backups(
-                    catalog, listing, step.backup_ids, 0, self._clock
-                )
-                catalog.delete_leftovers(listing.leftovers)
-                listing = listing.without(gone)
-            case copy_policy.Refuse():
-                raise RemoteError(error_map.Kind.CONFIG, step.message)
-            case EndRound():
-                raise AssertionError(step)
-        return structs.replace(view, copies=self._assess(job, remote, listing))
+    def _prune(
+        self, job: CopyJob, catalog: Catalog, copies: Assessment, pruning: Pruning
+    ) -> Listing:
+        """Delete expired segments and backups, and leftovers. Return the remaining backups."""
+        listing = copies.stored.listing
+        expired = copy_policy.find_expired(job, copies, pruning, self._clock.time())
+        self._segments.delete(() if self._awaited else pruning.old)
+        gone, _ = retention.delete_backups(catalog, listing, expired, 0, self._clock)
+        catalog.delete_leftovers(listing.leftovers)
+        return listing.without(gone)
 
     def _assess(self, job: CopyJob, remote: rclone.Remote, copies: Listing) -> Assessment:
         """Assess the copies. Only a local folder can count as missing: other stores are refilled.
@@ -213,10 +242,23 @@ class Replicator:
             raise
 
 
-def _claim(catalog: Catalog, copies: Assessment, *, required: bool) -> Listing:
+def _find_forked(
+    job: CopyJob, copies: Assessment, read_archives: Callable[[], Archives]
+) -> frozenset[int]:
+    """Return `Assessment.forked`. Raise `RemoteError` if the running cluster is forked."""
+    if copy_policy.shares_every_history(job, copies):
+        return frozenset()
+    both = copy_policy.assess_both(job, copies, read_archives())
+    if job.primary.cluster_id in both.forked:
+        raise RemoteError(error_map.Kind.CONFIG, both.fork_message)
+    return both.forked
+
+
+def _claim(catalog: Catalog, copies: Assessment) -> Listing:
     """Write the owner file, and return the listing with it."""
     listing = copies.stored.listing
     owner = copies.owner_record
+    required = not copies.is_claimed  # Otherwise the file is only out of date.
     try:
         if required:
             catalog.remote.check()  # this creates the bucket if it is missing
@@ -228,10 +270,12 @@ def _claim(catalog: Catalog, copies: Assessment, *, required: bool) -> Listing:
     return listing.with_owner(owner)
 
 
-def _set_pins(catalog: Catalog, listing: Listing, step: copy_policy.SetPins) -> Listing:
+def _set_pins(
+    catalog: Catalog, listing: Listing, changes: Mapping[str, BackupPin | None]
+) -> Listing:
     """Return the listing with its new pins. A pin that the store refuses to delete stays."""
     pins = dict(listing.pins)
-    for backup_id, pin in step.pins.items():
+    for backup_id, pin in changes.items():
         with error_map.ignore_protected():
             if pin:
                 catalog.pin(backup_id, pin)

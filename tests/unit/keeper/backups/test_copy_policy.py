@@ -8,7 +8,7 @@ from backup.catalog.listing import Listing
 from backup.catalog.pins import BackupPin
 from backup.continuity.assessment import Stored, assess
 from keeper.backups import copy_policy
-from keeper.backups.copy_policy import Archives, CopyJob, CopyView, Rounds
+from keeper.backups.copy_policy import Archives, CopyJob, Rounds
 from support import keeper_config
 from support.any_record import replace
 from unit.backup.pitr.sample_archive import base, segment
@@ -32,8 +32,7 @@ def copied_next(primary, copy, retention="none", has_keys=True):
     config = keeper_config.build(retention=retention)
     job = CopyJob(config, assessed(primary, has_keys=has_keys, retention=retention), True)
     copies = assessed(copy, retention=retention)
-    step = copy_policy.next_step(CopyView(NOW, job, copies, Archives((), ())))
-    return step.backup if isinstance(step, copy_policy.CopyBackup) else None
+    return next(iter(copy_policy.list_lacking(job, copies, frozenset(), NOW)), None)
 
 
 def test_newest_missing_verified_backup_is_copied():
