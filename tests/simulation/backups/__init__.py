@@ -7,7 +7,9 @@
 - `seams` replaces the I/O that the commands do directly. It patches no module of the keeper.
 - `runner` drives the processes, `events` has everything that can happen, and `history` plays a
   random series of those.
-- `invariants`, `promises` and `duties` judge the result, and `mutate` measures them.
+- `invariants` and `promises` check that nothing is lost, `duties` and `pace` that work is done in
+  time and only when needed, `leftovers` that nothing stays too long, and `records` that reports
+  are true. `mutate` measures them all.
 
     python -m simulation.backups --histories 100000
     python -m simulation.backups --show SEED

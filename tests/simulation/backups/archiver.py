@@ -13,12 +13,14 @@ import errors
 from backup import archiver_status
 from backup.remote.error_map import RemoteError
 from etcd import proto
+from etcd.changelog.auth import AuthState
 from etcd.changelog.events import KeyChange
 from etcd.changelog.segment import Header, SegmentRecord
 from etcd.client.responses import KeyValue
 from keeper.archiver.process import Archiver
 from keeper.backups import election
-from simulation.backups.world import CLOCK, Changes, State
+from simulation.backups import duties
+from simulation.backups.world import CLOCK, HOUR, Changes, State, require
 
 if TYPE_CHECKING:
     import pathlib
@@ -45,6 +47,8 @@ class Process:
         publish = archiver_status.FILE.at(status).write
         self._archiver = Archiver(config, status.with_suffix(""), base, publish, host)
         self.has_exited = self.is_replaced = self._watched = False
+        self._auth = AuthState(base.auth_revision, base.auth_enabled)  # the last that it saw
+        self.reached, self.changed_at = 0, CLOCK.world.now  # by its own segments
         CLOCK.world.machine.archiver = self
 
     def step(self) -> None:
@@ -74,13 +78,24 @@ class Process:
             archiver._poller.poll()
         except errors.EtcdError:
             return
+        wanted = archiver.reporter.status.wanted
         archiver.follow("here")
+        self._check_request(asked=archiver.reporter.status.wanted != wanted)
         try:
             spool.upload_waiting()
             spool.error = ""
         except RemoteError as error:
             spool.error = str(error)
         archiver._publish_status()
+
+    def _check_request(self, *, asked: bool) -> None:
+        """Check that the archiver asks for a backup exactly if the users have changed."""
+        world, seen = CLOCK.world, self._auth
+        self._auth = AuthState(*self._archiver._progress.auth)
+        if world.is_calm and not self.has_exited and not self._archiver.reporter.error:
+            now = world.machine.app.cluster.auth
+            changed = now != seen if seen.revision else now.enabled != seen.enabled
+            require(asked == changed, "the archiver misjudges the need for a backup", seen)
 
 
 class Stream:
@@ -112,6 +127,7 @@ class Writer:
         self._path, self._first = path, after + 1
         self._state: State | None = None
         self.last, self.size, self._at = after, 0, 0
+        self._opened_at, self._finished = CLOCK.world.now, False
 
     def add(self, at: int, states: list[State]) -> list[Any]:
         if states:
@@ -123,13 +139,22 @@ class Writer:
         world, at = CLOCK.world, self._at
         facts = {"first": self._first, "last": self.last, "size": self.size}
         header = structs.replace(header, began=at, ended=at, **facts)
+        self._finished = True
+        if process := world.machine.archiver:
+            duties.check_new_segment(world, header, process.reached, world.now - self._opened_at)
+            process.reached = self.last
+            process.changed_at = world.now if self.size else process.changed_at
         deployment = world.machine.app.deployment
         content = world.add_file(Changes(header, self._state, deployment, world.now))
         self._path.write_bytes(content)
         return header, hashlib.sha256(content).hexdigest()
 
     def discard(self) -> None:
-        pass
+        """Check that the archive of a cluster that was active lately says that it is idle."""
+        world, process = CLOCK.world, CLOCK.world.machine.archiver
+        if world.is_calm and process and world.now < process.changed_at + HOUR / 2:
+            idle = world.now - self._opened_at
+            require(self._finished or idle < 60, "an empty segment is overdue")
 
 
 def _find(content: bytes) -> Changes:

@@ -8,23 +8,21 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from backup import archiver_status
 from backup.catalog import write_access
 from backup.catalog.manifest import Manifest
+from backup.catalog.owner import FolderOwner
 from backup.local import policy as local_policy
-from simulation.backups import promises
-from simulation.backups.world import DAY, HOUR, WEEK, Violation
+from simulation.backups import promises, records
+from simulation.backups.world import DAY, HOUR, WEEK, require
 
 if TYPE_CHECKING:
     from backup.local.store import LocalSnapshot
+    from etcd.changelog.segment import Header
     from simulation.backups.store import Bucket
     from simulation.backups.world import Snapshot, World
 
 _SLACK = 120.0  # seconds that pass within a round of polls
-
-
-def _require(holds: object, violation: str, detail: object = "") -> None:
-    if not holds:
-        raise Violation(f"{violation}: {detail}")
 
 
 # After each poll
@@ -48,35 +46,41 @@ def check_poll(world: World, before: Snapshot | None) -> None:
         advised = (
             "restore time=latest" in status.write_denial or app.model not in machine.config.folder
         )
-        _require(advised, "a namesake is not offered the backups", status.write_denial)
+        require(advised, "a namesake is not offered the backups", status.write_denial)
     if status.role != "holder" or status.write_denial:
-        _require(not taken, "a unit that is not elected takes a backup")
-        _require(status.role == "blind" or not machine.archiver, "a second archiver runs")
+        require(not taken, "a unit that is not elected takes a backup")
+        require(status.role == "blind" or not machine.archiver, "a second archiver runs")
         return
     _check_schedule(world, before, app.options["interval"], "backup", taken=taken)
-    _require(bool(machine.archiver) == bool(app.options["archive_interval"]), "no archiver runs")
+    require(bool(machine.archiver) == bool(app.options["archive_interval"]), "no archiver runs")
     bucket = world.buckets["primary"]
     if before and not bucket.locked_for:
         _, at = bucket.objects.get(f"{machine.config.folder}/snapshots/heartbeat.json", (b"", 0.0))
-        _require(world.now < at + write_access.HEARTBEAT + _SLACK, "the owner sends no heartbeat")
+        require(world.now < at + write_access.HEARTBEAT + _SLACK, "the owner sends no heartbeat")
 
 
 def _check_schedule(
     world: World, last: Snapshot | None, interval: float, what: str, *, taken: bool
 ) -> None:
     """Check that a backup is taken in each interval with a change, once a day, and no oftener."""
-    app, cluster = world.machine.app, world.machine.app.cluster
+    cluster = world.machine.app.cluster
     if last is None:
-        _require(taken, f"the first {what} is not taken")
+        require(taken, f"the first {what} is not taken")
         return
     changes = [each.written_at for each in cluster.head.since(last.state.revision)[:1]]
     changes += [cluster.auth_changed_at] * (cluster.auth != last.auth)
     due = min([last.taken_at + DAY, *changes])
+    # `archiver.Process` checks that the archiver asks for a backup exactly when it should.
+    asked = what == "backup" and world.machine.archiver
+    asked = asked and archiver_status.FILE.read().wanted > last.taken_at
     if not taken:
-        _require(world.now < due + interval + _SLACK, f"a {what} is overdue")
-    elif not (app.options["archive_interval"] and cluster.auth_changed_at):
+        limit = last.taken_at + 60 if asked else due + interval
+        require(world.now < limit + _SLACK, f"a {what} is overdue")
+    elif asked:
+        require(world.now >= last.taken_at + 60, "extra backups are too frequent")
+    else:
         early = world.now < max(due, last.taken_at + 0.9 * interval)
-        _require(not early, f"a {what} is taken for no reason")
+        require(not early, f"a {what} is taken for no reason")
 
 
 def check_local_poll(world: World, before: list[LocalSnapshot], now: list[LocalSnapshot]) -> None:
@@ -85,17 +89,17 @@ def check_local_poll(world: World, before: list[LocalSnapshot], now: list[LocalS
     status = machine.keeper.status
     taken, deleted = ([s for s in a if s not in b] for a, b in ((now, before), (before, now)))
     if app.restoring:
-        _require(not taken and not deleted, "local snapshots change during a restore")
+        require(not taken and not deleted, "local snapshots change during a restore")
     elif app.options["remote"] and not status.write_denial:
         old = [s for s in before if status.verified_id and world.now > s.manifest.taken_at + WEEK]
-        _require(not taken and deleted == old, "local snapshots ignore the remote's backups")
+        require(not taken and deleted == old, "local snapshots ignore the remote's backups")
     elif not app.cluster.blocked:
         last = next((world.snapshots[each.id] for each in before), None)
         last = last if last and last.cluster_id == app.cluster.id else None
         _check_schedule(world, last, HOUR, "local snapshot", taken=bool(taken))
         # The first snapshot after a restore replaces none.
         kept = [*taken, *before][: local_policy.COUNT if taken and last else None]
-        _require(now == kept, "the wrong local snapshots are kept")
+        require(now == kept, "the wrong local snapshots are kept")
 
 
 def check_archiver_step(world: World) -> None:
@@ -105,7 +109,23 @@ def check_archiver_step(world: World) -> None:
     segments = (world.files[each] for name, (each, _) in objects.items() if _is_in(place, name))
     backup = find_last_backup(world)
     stored = [backup and backup.state, *(each.state for each in segments)]
-    _require(app.cluster.head in stored, "the archive lacks a change", app.cluster.head)
+    require(app.cluster.head in stored, "the archive lacks a change", app.cluster.head)
+
+
+def check_new_segment(world: World, header: Header, after: int, seconds: float) -> None:
+    """Check a segment that was open for `seconds`. Its archiver had reached `after`, or 0."""
+    app, cluster = world.machine.app, world.machine.app.cluster
+    is_compacted = cluster.head.at(cluster.compacted - 1) is not None
+    if not world.is_calm or is_compacted:
+        return
+    if not after:
+        stored = promises.read_folder(world, world.buckets["primary"], app.options["folder"])
+        headers = (each.header for each in stored.segments.values())
+        after = max((each.last for each in headers if each.cluster_id == cluster.id), default=0)
+    require(after in (0, header.first - 1), "a segment does not continue the archive", header)
+    require(not archiver_status.FILE.read().gap, "the archiver reports a gap without a cause")
+    has_news = header.size or cluster.auth_changed_at or cluster.auth.revision > 1
+    require(has_news or seconds >= 60, "empty segments are too frequent")
 
 
 def _is_in(place: str, name: str) -> bool:
@@ -117,14 +137,16 @@ def check_put(world: World, name: str, data: bytes, bucket: Bucket) -> None:
     content, at = bucket.objects.get(name, (None, 0.0))
     if bucket.keys.get(name, "") != bucket.settings.passphrases.current:
         content = None
-    if content == data and not world.commanding and world.now < at + HOUR:
-        _require(
-            not name.endswith(("owner.json", ".pin.json")), "an object is written again", name
-        )
+    if content == data and not world.commanding:
+        renewed = name.endswith(".pin.json") and world.now < at + 11 * HOUR
+        require(not (renewed or name.endswith("owner.json")), "an object is written again", name)
+    if "/owner." in name:
+        records.check_new_owner_file(world, bucket, FolderOwner.from_json(data.decode()))
+    require(content is None or not name.endswith((".seg", ".db")), "data is stored again", name)
     snapshot = world.snapshots.get(name.rpartition("/")[2].removesuffix(".json"))
     if snapshot and bucket is world.buckets["copy"]:
         verified = Manifest.from_json(data.decode()).verified_at
-        _require(verified and not content, "a copy is unverified or needless", name)
+        require(verified and not content, "a copy is unverified or needless", name)
 
 
 # Once the keepers have had time
@@ -135,23 +157,23 @@ def check_caught_up(world: World) -> None:
     app = world.app
     folder, copies = (_read(world, each) for each in ("primary", "copy"))
     newest = list(folder.backups)[: app.options.get("verify_every", 1)]
-    _require(folder.verified.intersection(newest), "backups are not verified", newest)
+    require(folder.verified.intersection(newest), "backups are not verified", newest)
     objects = world.buckets["primary"].objects
     for each in () if world.buckets["primary"].locked_for else folder.pinned & {*folder.backups}:
         _, at = objects[f"{app.options['folder']}/snapshots/{each}.pin.json"]
-        _require(world.now < at + DAY, "a pin is left to the store's expiry rule", each)
+        require(world.now < at + DAY, "a pin is left to the store's expiry rule", each)
     if not app.options["copy"]:
         return
     wanted = {name for name, each in folder.backups.items() if each.deployment == app.deployment}
     wanted &= folder.verified & {*newest, *folder.pinned}
-    _require(wanted <= copies.backups.keys(), "a backup has no copy", wanted)
+    require(wanted <= copies.backups.keys(), "a backup has no copy", wanted)
     unequal = (folder.pinned ^ copies.pinned) & folder.backups.keys() & copies.backups.keys()
-    _require(not unequal or world.buckets["copy"].locked_for, "a copy has another pin", unequal)
+    require(not unequal or world.buckets["copy"].locked_for, "a copy has another pin", unequal)
     states = promises.find_restorable(copies.backups.values(), copies.segments.values())
     archived = app.cluster.head in states or not app.options["archive_interval"]
-    _require(archived, "the archive has no copy")
+    require(archived, "the archive has no copy")
     status = next(m.keeper.status for m in app.machines if m.keeper.status.role == "holder")
-    _require(status.copies, "the status lacks the copies")
+    require(status.copies, "the status lacks the copies")
 
 
 def check_pruned(world: World) -> None:
@@ -176,10 +198,10 @@ def check_pruned(world: World) -> None:
         left = [each for name, each in backups.items() if name not in kept]
         # The archive needs a backup from before its period, which may just have advanced.
         bases = [b for b in left if folder.segments and b.cluster_id == app.cluster.id][:2]
-        _require(left == bases, "an expired backup stays", left)
+        require(left == bases, "an expired backup stays", left)
         old = [s for s in folder.segments.values() if s.header.cluster_id != app.cluster.id]
         old = [each for each in old if each.deployment in app.heir_of]
-        _require(not old, "an expired segment stays", old)
+        require(not old, "an expired segment stays", old)
 
 
 def _read(world: World, place: str) -> promises.Folder:

@@ -19,6 +19,7 @@ from backup.local.store import LocalStore
 from backup.remote.encryption import Passphrases
 from etcd.changelog.auth import AuthState
 from simulation.backups import invariants, juju
+from simulation.backups.pace import Pace
 from simulation.backups.runner import Runner
 from simulation.backups.world import DAY, FOLDER, HOUR, Killed, Violation, keys_of
 from support.any_record import replace
@@ -312,7 +313,7 @@ class Events(Runner):
         for machine, (image, disk, memory, uptime) in zip(world.visit(), machines, strict=True):
             shutil.rmtree(machine.root)
             shutil.copytree(image, machine.root)
-            machine.disk, machine.tasks = dict(disk), {}
+            machine.disk, machine.tasks, machine.pace = dict(disk), {}, Pace(world)
             machine.keeper, machine.local_snapshots, machine.archiver = _clone(memory, {})
             machine.suspended = world.now - uptime
             if not with_memory:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import re
 from typing import TYPE_CHECKING
 
 from backup import archiver_status
@@ -12,7 +13,7 @@ from backup.catalog import write_access
 from backup.local.store import LocalStore
 from cluster.analysis import revision_bump
 from simulation.backups import juju, promises
-from simulation.backups.world import CLOCK, Violation
+from simulation.backups.world import CLOCK, Violation, require
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -56,6 +57,7 @@ def check_latest(world: World, *, faultless: bool) -> None:
         raise Violation(f"a guard fires without a fault: {chosen.warnings}")
     if app.options["remote"]:
         _check_newest_on_remote(world, chosen, found)
+        _check_base(world, chosen, found)
         world.random.choice((_check_recovery, _check_plain_backup))(world, chosen, found)
         return
     for machine in app.machines if not chosen.warnings and not world.reverted else ():
@@ -77,6 +79,19 @@ def _check_newest_on_remote(world: World, chosen: juju.Chosen, found: Snapshot) 
             raise Violation(f"latest silently passes over another cluster's backup: {name}")
         if newer:
             raise Violation(f"latest silently passes over newer data: {name}")
+
+
+def _check_base(world: World, chosen: juju.Chosen, found: Snapshot) -> None:
+    """Check that the newest data is built from the last verified backup, if that can give it."""
+    folder = read_folder(world)
+    backups = {n: b for n, b in folder.backups.items() if b.cluster_id == found.cluster_id}
+    if not world.is_calm or chosen.source.id not in backups:
+        return
+    newest = next(iter(backups))
+    best = next((name for name in backups if name in folder.verified), newest)
+    usable = found.state in promises.find_restorable([backups[best]], folder.segments.values())
+    wanted = best if usable and backups[best].auth == backups[newest].auth else newest
+    require(chosen.source.id == wanted, "latest is built from the wrong backup", wanted)
 
 
 def _heirs(world: World, deployment: int) -> frozenset[int]:
@@ -141,6 +156,13 @@ def check_named_backup(world: World) -> None:
             found = str(error)
         if found != wanted:
             raise Violation(f"a name does not select its backup: {name}, {found}")
+    verified = [name for name in (*own, *folder.backups) if name in folder.verified]
+    for alias, names in (("latest", own), ("proven", verified), ("19700101", [])):
+        try:
+            found = juju.choose_source(backup_id=alias).source.id
+        except juju.REFUSALS as error:  # If there is newer data, the message offers the backup.
+            found = "".join(re.findall(r"anyway, .* backup-id=(\S+)", str(error)))
+        require(found == "".join(names[:1]), "a name selects the wrong backup", (alias, found))
 
 
 def check_damage_is_contained(world: World) -> None:
@@ -194,6 +216,9 @@ def check_change(world: World, verb: str, name: str, bucket: Bucket) -> None:
     elif verb == "put" and file.startswith("owner."):
         _check_new_owner(world, bucket, folder)
     if verb == "put" and bucket is world.buckets["primary"] and file:
+        reverted = f"{folder}/snapshots/reverted-{app.cluster.id:x}" in bucket.objects
+        if reverted and file.endswith(".db"):
+            raise Violation(f"a cluster that went back in time stores a backup: {file}")
         app.wrote_at = world.now
         if snapshot and not world.commanding:
             options = app.options

@@ -3,8 +3,8 @@
 Each mutant changes one operator, condition or call in a function of `MODULES`. It plays the
 histories of the short run in which that function would return something else, and is *killed* by
 the first violation or crash. A mutant *survives* if it changes a history's trace without one. The
-others are *silent*: they are equivalent, no history gets to the case that they change, or the trace
-does not show the change.
+others are *silent*: they are equivalent, no history gets to the case that they change, or the
+trace does not show the change.
 """
 
 from __future__ import annotations

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from simulation.backups.store import Bucket
     from simulation.backups.world import World
 
-_ON_DEMAND = 5  # backups that stay for a week
+ON_DEMAND = 5  # backups that stay for a week
 _PERIODS = {"hourly": "%j %H", "daily": "%j", "weekly": "%V", "monthly": "%m", "yearly": "%Y"}
 
 
@@ -109,7 +109,7 @@ def find_promise(world: World, folder: Folder, backup_id: str) -> str:
         return "a backup that it keeps" if own else "an inherited backup"
     if world.now < world.replaced_at.get(backup.cluster_id, -WEEK) + WEEK:
         return "a backup of the replaced cluster"
-    on_demand = [name for name, each in ours.items() if each.on_demand][:_ON_DEMAND]
+    on_demand = [name for name, each in ours.items() if each.on_demand][:ON_DEMAND]
     if backup_id in on_demand and world.now < backup.taken_at + WEEK:
         return "a backup that was taken on demand"
     return ""

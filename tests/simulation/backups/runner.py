@@ -17,6 +17,7 @@ from keeper.backups.scheduler import BackupScheduler
 from keeper.local_snapshots import LocalSnapshots
 from keeper.standby.tasks import StandbyTasks
 from simulation.backups import duties, etcd, invariants, juju
+from simulation.backups.pace import Pace
 from simulation.backups.world import DAY, FOLDER, HOUR, Application, Killed, Machine, Violation
 from support.any_record import replace
 
@@ -55,7 +56,8 @@ class Runner:
             if machine.keeper is None:
                 self._start_keeper(machine)
             before = duties.find_last_backup(world)
-            machine.keeper.step()
+            machine.pace.begin()
+            wait = machine.keeper.step()
             status = machine.keeper.status
             world.log(f"polled: {status.role} {status.write_denial or status.error}")
             problem = status.write_denial or status.error or status.copy_error
@@ -65,6 +67,7 @@ class Runner:
                 raise Violation(f"a deletion by the charm raises an alarm: {status.vanished}")
             if world.is_calm:
                 duties.check_poll(world, before)
+            machine.pace.end(wait)
             local = status.write_denial or not machine.config.remote or machine.has_snapshots
             if local or r.random() < 0.05:
                 self._poll_local_snapshots(machine)
@@ -86,6 +89,7 @@ class Runner:
         paths = (keeper_files.INPUTS.path, status, status.with_name("manifests"))
         machine.keeper = BackupScheduler(lambda: None, *paths, etcd.HOST)
         machine.local_snapshots = LocalSnapshots(lambda: None, host=etcd.HOST)
+        machine.pace = Pace(self.world)
 
     def _poll_local_snapshots(self, machine: Machine) -> None:
         """Poll in the machine's time slot, and check that it has snapshots if it needs them."""

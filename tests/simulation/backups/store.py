@@ -25,6 +25,7 @@ if TYPE_CHECKING:
 BUCKET = RemoteSettings(config="[s]\ntype = s3\n", path="s:bucket")
 SECOND_BUCKET = RemoteSettings(config="[s]\ntype = s3\n", path="s:copies")
 SHARE = RemoteSettings(config="", path="/share")
+_WRITES = {".db": "backup", ".seg": "segment", "heartbeat": "heartbeat"}  # by part of the name
 
 
 class Bucket:
@@ -82,6 +83,7 @@ def read_catalog(catalog: Catalog, *, heartbeat: bool = True) -> Listing:
     """Do what `Catalog.read` does, without a copy of the manifests on disk."""
     folder = catalog.remote.child(listing.SNAPSHOTS)
     found = folder.read_all()
+    folder.record("listing")
     if not found:
         return Listing((), listed_at=time.time())
     entries = folder.describe_all(found)
@@ -109,6 +111,14 @@ class Remote:
             raise RemoteError(Kind.READ_ONLY, "the store is read-only")
         return self._bucket.objects
 
+    def record(self, request: str) -> None:
+        """Add a request that has succeeded to `World.requests`."""
+        world = CLOCK.world
+        is_copy = self._bucket is world.buckets["copy"]
+        world.requests.append(f"copy {request}" if is_copy else request)
+        if request.endswith(("listing", "sweep")):  # The trace already has every change.
+            world.log(world.requests[-1])
+
     def child(self, folder: str) -> Remote:
         return Remote(self._bucket, f"{self._place}{folder}/")
 
@@ -122,7 +132,7 @@ class Remote:
         self._request()
 
     def abort_uploads(self, _: float) -> None:
-        pass
+        self.record("sweep")
 
     def list_folders(self, *_: object, **__: object) -> tuple[str, ...]:
         return ()
@@ -142,6 +152,8 @@ class Remote:
     def scan(self, prefix: str, on_entry: Callable[[lsjson.RemoteObject], object]) -> None:
         for entry in self.list(prefix):
             on_entry(entry)
+        if not prefix:
+            self.record("archive listing")
 
     def find(self, name: str) -> lsjson.RemoteObject | None:
         found = self._request().get(self._place + name)
@@ -189,12 +201,15 @@ class Remote:
             duties.check_put(CLOCK.world, self._place + name, data, self._bucket)
         self._bucket.keys[self._place + name] = key
         objects[self._place + name] = data, CLOCK.world.now
+        kinds = (kind for part, kind in _WRITES.items() if part in name)
+        self.record(next(kinds, "write"))
 
     def delete(self, name: str) -> bool:
         objects = self._request(writes=True)
         self._check_unlocked(name)
         if self._place + name in objects:
             CLOCK.world.on_change("delete", self._place + name, self._bucket)
+            self.record("deletion")
         return objects.pop(self._place + name, None) is not None
 
     def delete_all(self, names: Iterable[str]) -> None:

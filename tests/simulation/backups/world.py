@@ -32,6 +32,11 @@ class Violation(BaseException):
     """An invariant does not hold. This is no `Exception`, so that the charm cannot catch it."""
 
 
+def require(holds: object, violation: str, detail: object = "") -> None:
+    if not holds:
+        raise Violation(f"{violation}: {detail}")
+
+
 class Killed(BaseException):
     """The running process dies."""
 
@@ -172,6 +177,7 @@ class Machine:
     skew: float = 0.0
     suspended: float = 0.0
     keeper: Any = None
+    pace: Any = None
     local_snapshots: Any = None
     has_snapshots: bool = False
     archiver: Any = None
@@ -202,6 +208,7 @@ class World:
         disturbed: another fault has happened, and the keepers may not have recovered from it.
         tampered_at: when something last took objects from a store, or damaged one.
         commanding: an operator's command is running.
+        requests: what the running step has asked of the stores. See `pace`.
     """
 
     def __init__(self, seed: int, root: pathlib.Path) -> None:
@@ -223,6 +230,8 @@ class World:
         self.reverted = self.skewed = self.corrupted = self.commanding = False
         self.disturbed = False
         self.tampered_at = 0.0
+        self.folders: dict[str, Any] = {}  # see `records.read_folder`
+        self.requests: list[str] = []
         self.app: Application
         self.other: Application | None = None
         self.machine: Machine

@@ -1,0 +1,306 @@
+"""How often a keeper repeats its work: as often as needed, and no oftener.
+
+The checks see a keeper's status, and its requests to the stores (`World.requests`). A request is a
+`listing`, an `archive listing`, a `backup`, a `deletion`, a `sweep` of interrupted uploads, a
+`heartbeat`, a `segment` or another `write`. Those to the secondary remote begin with `copy`.
+"""
+
+from __future__ import annotations
+
+import collections
+import itertools
+import math
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from backup.catalog.manifest import Manifest
+from simulation.backups import leftovers, promises, records
+from simulation.backups.world import HOUR, require
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from backup.catalog.owner import FolderOwner
+    from backup.keeper_files import Status
+    from simulation.backups.world import World
+
+_STEP = 30.0  # seconds that can pass within one step
+_HEARTBEAT = 120.0
+_ROUND = 600.0  # seconds between two rounds of copying if nothing happens
+_COPYING, _VERIFYING = "secondary-copy", "verification"
+
+
+class Before(NamedTuple):
+    """The state of a machine when a step of its scheduler began."""
+
+    at: float
+    status: Status
+    election_key: object
+    archiver: object
+    tasks: frozenset[str]
+    objects: dict[str, tuple[bytes, float]]
+    owner: FolderOwner | None
+
+
+class Pace:
+    """Follows one keeper process. Call `begin` and `end` around each step of its scheduler."""
+
+    def __init__(self, world: World) -> None:
+        self._world = world
+        self._last: dict[str, float] = collections.defaultdict(lambda: -math.inf)  # by request
+        self._config: Any = None  # in the last step
+        self._was_calm = False
+        self._owner: FolderOwner | None = None  # after the last step that listed the folder
+        self._verifying: set[str] = set()  # the backups that a verification may be reading
+        self._round: tuple[object, ...] = ()  # what the last round of copying may have known
+        self._copied: Any = None  # the status at its end
+
+    def begin(self) -> None:
+        world, machine = self._world, self._world.machine
+        world.requests = []
+        self._before = Before(
+            world.now,
+            machine.keeper.status,
+            machine.app.cluster.key,
+            machine.archiver,
+            frozenset(each._name for each in machine.tasks),
+            dict(world.buckets["primary"].objects),
+            records.read_owner(world, world.buckets["primary"]),
+        )
+
+    def end(self, wait: float) -> None:
+        """Check the step, which asked for the next one in `wait` seconds."""
+        world, machine, before = self._world, self._world.machine, self._before
+        status, requests = machine.keeper.status, list(world.requests)
+        started = {each._name: each for each in machine.tasks if each._name not in before.tasks}
+        works = status.role in ("holder", "candidate") and not status.error
+        new_archiver = machine.archiver and machine.archiver is not before.archiver
+        if new_archiver or machine.config != self._config:
+            # The archive or its retention may have changed.
+            self._last.pop("archive listing", None)
+        if works and not (world.skewed or world.on_request):
+            self._check_heartbeat(requests)
+        if works and world.is_calm and self._was_calm:
+            require(0 < wait <= 5, "the next poll is not due within seconds", wait)
+            self._check_listings(requests)
+            self._check_pruning(requests)
+            self._check_verification(requests, started=_VERIFYING in started)
+            self._check_round_is_due(started=_COPYING in started)
+        if works and world.is_calm and "listing" in requests:
+            records.check_status(world)
+        if works and "listing" in requests:
+            records.check_denial(world, status.write_denial)
+        if _VERIFYING in started:
+            self._verifying = leftovers.find_verified_pair(world)
+        elif _VERIFYING not in before.tasks and "listing" in requests:
+            self._verifying = set()
+        if _COPYING in started:
+            self._copied = None
+        if (task := started.get(_COPYING)) and world.is_calm:
+            machine.tasks[task] = self._watch_round(machine.tasks[task], requests)
+        if "listing" in requests:
+            self._owner = records.read_owner(world, world.buckets["primary"])
+        self._last.update(dict.fromkeys(requests, before.at))
+        self._config, self._was_calm = machine.config, works and world.is_calm
+
+    def _age(self, request: str) -> float:
+        return self._before.at - self._last[request]
+
+    @property
+    def _is_elected(self) -> bool:
+        status = self._world.machine.keeper.status
+        return status.role == "holder" and not status.write_denial
+
+    def _check_heartbeat(self, requests: list[str]) -> None:
+        """Check that the owner's elected unit, and no other, says every two minutes that it runs.
+
+        A cluster that went back in time still owns its folder.
+        """
+        world, status = self._world, self._world.machine.keeper.status
+        bucket, sent = world.buckets["primary"], requests.count("heartbeat")
+        if status.role != "holder":
+            require(not sent, "a unit that is not elected sends a heartbeat")
+        elif world.is_calm:
+            early = self._age("heartbeat") < _HEARTBEAT - _STEP
+            require(sent <= (not early), "heartbeats are too frequent")
+        late = not sent and _HEARTBEAT + _STEP < self._age("heartbeat") < math.inf
+        can_write = not (bucket.locked_for or bucket.down or bucket.read_only)
+        if late and can_write and status.role == "holder" and "listing" in requests:
+            owns = records.find_owner(world, bucket) is world.machine.app
+            require(not owns or status.mismatch == "missing", "a heartbeat is late")
+
+    def _check_listings(self, requests: list[str]) -> None:
+        """Check that the folder is listed in time, before each change, and only for a reason."""
+        machine, before = self._world.machine, self._before
+        status, age = before.status, self._age("listing")
+        same_election = before.election_key and before.election_key is machine.app.cluster.key
+        same_election = same_election and status.role == machine.keeper.status.role
+        work = [r for r in requests if r in ("listing", "archive listing", "backup", "sweep")]
+        if before.owner != self._owner and work[:2] == ["listing", "listing"]:
+            del work[0]  # A new owner file calls for a second listing, with its heartbeat.
+        for previous, each in itertools.pairwise(("", *work)):
+            if each in ("backup", "sweep"):
+                require(previous == "listing", "the folder is changed by an old listing", work)
+            repeated = previous == each and (same_election or each != "listing")
+            require(not repeated, "a listing is repeated", work)
+        if machine.config != self._config or not same_election:
+            return
+        if status.write_denial:
+            period = 60.0
+        elif status.role == "holder":
+            period = 120.0
+        elif not status.newest:
+            period = 15.0
+        else:
+            late = before.at - status.covered_at(before.at) >= 2 * status.interval
+            period = 60.0 if late or not status.verified_id else 300.0
+        if "listing" not in work:
+            require(age < period, "a listing is overdue", age)
+        elif not (self._verifying or {"backup", "archive listing"} & {*work}):
+            require(age >= period - _STEP, "the folder is listed for no reason", age)
+
+    def _check_pruning(self, requests: list[str]) -> None:
+        """Check that pruning follows each backup, and is otherwise done once an hour."""
+        world, machine, before = self._world, self._world.machine, self._before
+        pruned, swept = "archive listing" in requests, "sweep" in requests
+        if not self._is_elected or machine.app.restoring:
+            require(not (pruned or swept), "a unit prunes out of turn")
+            return
+        status = machine.keeper.status
+        archives = machine.archiver and status.newest
+        age = self._age("archive listing")
+        if "backup" in requests or (archives and age > HOUR + _STEP):
+            require(pruned, "pruning is overdue")
+        elif pruned and not (status.unchanged_at >= before.at and (swept or status.count > 1)):
+            # A skipped backup may also be followed by pruning, if another has expired meanwhile.
+            require(archives and age > HOUR - _STEP, "the archive is listed for no reason", age)
+        if not pruned or world.buckets["primary"].locked_for:
+            return
+        if not swept:
+            require(self._age("sweep") < HOUR + _STEP, "interrupted uploads are not swept")
+        elif "deletion" not in requests:
+            require(self._age("sweep") > HOUR - _STEP, "uploads are swept for no reason")
+        if "backup" in requests:
+            needed = self._verifying if _VERIFYING in before.tasks else set()
+            leftovers.check_folder(world, "primary", before.objects, needed)
+
+    def _check_verification(self, requests: list[str], *, started: bool) -> None:
+        """Check that the elected unit verifies the newest backup as soon as that is due."""
+        world, app = self._world, self._world.machine.app
+        require(self._is_elected or not started, "a unit that is not elected verifies")
+        if not self._is_elected or "listing" not in requests:
+            return
+        busy = _VERIFYING in self._before.tasks
+        if "backup" in requests and not _read_newest_manifest(world).source_confirmed:
+            require(busy and app.options["interval"] < HOUR, "a backup is not compared")
+            self._last["uncompared"] = world.now
+        elif "backup" in requests:
+            require(not busy or app.options["interval"] >= HOUR, "a comparison is needless")
+            self._last["uncompared"] = -math.inf
+        folder = records.read_folder(world, "primary")
+        current = [n for n, each in folder.backups.items() if each.cluster_id == app.cluster.id]
+        waiting = len(list(itertools.takewhile(lambda n: n not in folder.verified, current)))
+        every = app.options.get("verify_every", 1)
+        due = waiting >= (every if world.machine.keeper.status.verified_id else 1)
+        delay = 2 * app.options["interval"] - self._age("uncompared")
+        if started:
+            require(due and delay < _STEP, "a backup is verified for no reason")
+        elif self._before.at >= world.machine.keeper._verifier.state.not_before:
+            # Otherwise the last one was inconclusive, because its segments expired meanwhile.
+            require(not due or busy or delay > -_STEP, "a verification is overdue")
+
+    # The secondary remote
+
+    def _describe_job(self, status: Status) -> tuple[object, ...]:
+        elected = status.role == "holder" and not status.write_denial
+        return status.verified_id, elected, self._world.machine.config
+
+    def _check_round_is_due(self, *, started: bool) -> None:
+        """Check that a round starts for each verified backup, and else every ten minutes."""
+        machine, before, copied = self._world.machine, self._before, self._copied
+        if not machine.app.options["copy"]:
+            require(not started, "a round of copying starts without a secondary remote")
+        elif copied and not copied.copy_error and _COPYING not in before.tasks:
+            job, age = self._describe_job(machine.keeper.status), self._age("round")
+            more = copied.uncopied and job[1]
+            if started:
+                same = self._round[0] == self._round[-1] == job and not more
+                require(not same or age > _ROUND - _STEP, "a round of copying is needless")
+            elif job[2] == self._round[-1][2]:
+                due = job not in self._round or more or age > _ROUND
+                require(not due, "a round of copying is overdue")
+
+    def _watch_round(self, run: Callable[[], None], requests: list[str]) -> Callable[[], None]:
+        """Return the round of copying that the step has started, with a check after it."""
+        world, machine = self._world, self._world.machine
+        job = self._describe_job(machine.keeper.status)
+        # A step that prunes or backs up may list the folder after it has started the round.
+        lists_late = {"backup", "sweep"}.intersection(requests)
+        self._round = (self._describe_job(self._before.status), job) if lists_late else (job,)
+        primary = records.read_folder(world, "primary")
+        listed = {name for name in self._before.objects if name.endswith(".db")}
+        needed = {*primary.backups, *(n.rpartition("/")[2].removesuffix(".db") for n in listed)}
+        pinned = primary.pinned if "listing" in requests and not lists_late else None
+
+        def run_and_check() -> None:
+            world.requests, before = [], dict(world.buckets["copy"].objects)
+            run()
+            # A copy fails if retention deletes the backup after the round has begun.
+            failed = world.requests.count("copy listing") > 1 + world.requests.count("copy backup")
+            raced = failed and not listed <= world.buckets["primary"].objects.keys()
+            if world.is_calm and machine.config == job[2] and not raced:
+                self._last["round"] = world.now
+                self._copied = machine.keeper._replicator._status
+                if not self._copied.copy_error:
+                    self._check_requests_of_round({*before})
+                    self._check_result_of_round(before, needed, pinned)
+
+        return run_and_check
+
+    def _check_requests_of_round(self, before: set[str]) -> None:
+        """Check that no request was needless. `before` has the earlier names of the copies."""
+        requests = collections.Counter(self._world.requests)
+        new = self._world.buckets["copy"].objects.keys() - before
+        for request, suffix in (("copy backup", ".db"), ("copy segment", ".seg")):
+            kept = sum(each.endswith(suffix) for each in new)
+            require(requests[request] <= kept, "a round deletes what it has copied", requests)
+        require(requests["copy listing"] == 1 + requests["copy backup"], "copies are listed again")
+        listings = requests["archive listing"], requests["copy archive listing"]
+        require(max(listings) <= 1, "an archive is listed again", requests)
+
+    def _check_result_of_round(
+        self, before: dict[str, Any], needed: set[str], pinned: set[str] | None
+    ) -> None:
+        """Check a round whose job had the backups `needed`, and the pins `pinned` if known."""
+        world, status = self._world, self._copied
+        app, requests = world.machine.app, collections.Counter(world.requests)
+        (verified_id, elected, _), copies = self._round[0], records.read_folder(world, "copy")
+        records.check_copy_status(status, copies)
+        if self._round[0] != self._round[-1]:
+            return
+        backup = records.read_folder(world, "primary").backups.get(verified_id)
+        lacks = (
+            backup and backup.cluster_id == app.cluster.id and verified_id not in copies.backups
+        )
+        if not elected:
+            require(requests.keys() == {"copy listing"}, "a unit copies out of turn", requests)
+            require(status.uncopied or not lacks, "the status hides a backup without a copy")
+            return
+        require(not lacks, "the newest verified backup is not copied first", verified_id)
+        if not world.buckets["copy"].locked_for:
+            records.check_owner_is_current(world, world.buckets["copy"])
+            shared = copies.backups.keys() & records.read_folder(world, "primary").backups.keys()
+            unequal = pinned is not None and (copies.pinned ^ pinned) & shared
+            require(not unequal, "a pin is not copied", unequal)
+        if status.uncopied:
+            require(requests["copy backup"] == 1, "a round copies no backup", requests)
+        elif app.restoring:
+            require(not requests["copy sweep"], "copies are pruned during a restore")
+        else:
+            require(requests["copy sweep"] == 1, "copies are not pruned once", requests)
+            leftovers.check_folder(world, "copy", before, needed)
+            leftovers.check_archive_is_copied(world)
+
+
+def _read_newest_manifest(world: World) -> Manifest:
+    stem = f"{world.machine.app.options['folder']}/snapshots/{world.machine.keeper.status.newest}"
+    return Manifest.from_json(promises.read_document(world.buckets["primary"], stem).decode())
