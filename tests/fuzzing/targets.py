@@ -127,7 +127,8 @@ def _listings() -> list[bytes]:
          "ModTime": "2026-11-21T02:08:49.123456789Z", "IsDir": False}
         for n in range(3) for kind in ("db", "json")
     ]  # fmt: skip
-    return [json.dumps(objects).encode(), b"[]"]
+    lines = ",\n".join(map(json.dumps, objects))
+    return [f"[\n{lines}\n]\n".encode(), b"[\n]\n"]
 
 
 class _FixedOutput(rclone.Remote):
@@ -135,8 +136,10 @@ class _FixedOutput(rclone.Remote):
         super().__init__(RemoteSettings(config="[x]\ntype = local\n", path="x:y"))
         self._output = output
 
-    def _run(self, *_: object, **__: object) -> bytes:
-        return self._output
+    def _run(self, *_: object, on_line: Callable[[bytes], object], **__: object) -> bytes:
+        for line in self._output.split(b"\n"):
+            on_line(line)
+        return b""
 
 
 def _read_listing(raw: bytes, _: pathlib.Path) -> None:
@@ -288,7 +291,7 @@ def _configs() -> list[bytes]:
 
 
 def _read_config(raw: bytes, _: pathlib.Path) -> None:
-    remote_settings.from_config("s3:bucket", _text(raw), "10M")
+    remote_settings.from_config("s3:bucket", _text(raw))
 
 
 def _databases() -> list[bytes]:

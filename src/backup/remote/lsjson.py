@@ -10,7 +10,6 @@ import msgspec
 from backup.remote.encryption import Encryption
 from machine import untrusted
 
-_MAX_ENTRIES = 500_000
 # The archive storage classes of S3 and Azure. Google's ARCHIVE and S3's GLACIER_IR are not listed,
 # because their objects can be read directly.
 _ARCHIVE_CLASSES = ("GLACIER", "DEEP_ARCHIVE", "Archive")
@@ -27,7 +26,7 @@ class RemoteObject(msgspec.Struct, frozen=True):
         archive_class: its storage class if that is an archive class, such as Glacier; otherwise
             "". Such an object must be retrieved before it can be read, and keeps its class
             afterwards.
-        key: identifies the passphrase that encrypts it, or is "". `read` does not set it.
+        key: identifies the passphrase that encrypts it, or is "". `read_line` does not set it.
         encryption: what that key means for the remote's passphrases.
     """
 
@@ -49,28 +48,14 @@ class RemoteObject(msgspec.Struct, frozen=True):
         return self.modified, self.encryption is Encryption.CURRENT
 
 
-def read(raw: bytes, largest: int) -> tuple[RemoteObject, ...]:
-    """Return the objects in a listing of at most `largest` bytes, sorted by name.
-
-    Raises:
-        untrusted.InputError: the listing is malformed or too large.
-    """
-    found = filter(None, map(_entry, untrusted.json_list(raw, _MAX_ENTRIES, largest)))
-    return tuple(sorted(found, key=lambda entry: entry.name))
-
-
 def read_line(line: bytes) -> RemoteObject | None:
-    """Return the object on one line of a listing, or None for a line without one.
+    """Return the object on one line of a listing, or None if it has none or a malformed one.
 
     Raises:
         untrusted.InputError: the line is not valid JSON.
     """
     text = line.strip(b"[], \r")
-    return _entry(untrusted.json_value(text)) if text else None
-
-
-def _entry(raw: Any) -> RemoteObject | None:
-    """Return the entry for one item of a listing, or None if the item is malformed."""
+    raw = untrusted.json_value(text) if text else None
     if not isinstance(raw, dict):
         return None
     found = cast("dict[str, Any]", raw)

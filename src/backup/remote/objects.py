@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import math
 import re
 import time
 from typing import TYPE_CHECKING
@@ -79,31 +80,43 @@ class Objects(Process):
         Raises:
             RemoteError: the listing failed, and `on_entry` may have seen only a part of it.
         """
-        count = 0
+        self._scan(["--recursive", self._path(prefix)], on_entry)
+
+    def _scan(
+        self,
+        source: Sequence[str],
+        on_entry: Callable[[RemoteObject], object],
+        limit: float = math.inf,
+    ) -> None:
+        """Like `scan`, for rclone's arguments `source` and a listing of up to `limit` bytes."""
+        size = 0
         deadline = time.monotonic() + BULK_TIMEOUT
 
         def progress() -> int:
-            """Return the number of entries listed so far, or -1 once the deadline has passed.
+            """Return the bytes of the entries listed so far, or -1 once the deadline has passed.
 
             rclone's timeout restarts whenever this value changes. After the deadline the value no
             longer changes, so the timeout expires.
             """
-            return count if time.monotonic() < deadline else -1
+            return size if time.monotonic() < deadline else -1
 
         def on_line(line: bytes) -> None:
-            nonlocal count
+            nonlocal size
             if entry := lsjson.read_line(line):
-                count += 1
+                size += len(line)
+                if size > limit:
+                    raise InputError(f"it has more than {limit} bytes")
                 on_entry(self._decode(entry))
 
-        command = [*_LIST, *self._no_head, "--recursive", self._path(prefix)]
         try:
             timeout = remote_process.REQUEST_TIMEOUT * 4
+            command = [*_LIST, *self._no_head, *source]
             self._run(command, timeout=timeout, check=progress, on_line=on_line)
         except InputError as error:
-            raise self._malformed_listing(error) from error
+            message = f"cannot parse the listing of {self.location}: {error}"
+            raise RemoteError(error_map.Kind.OTHER, message) from error
         except RemoteError as error:
-            if count or not error.folder_absent:
+            if size or not error.folder_absent:
                 raise
 
     def list_folders(self, depth: int, skipped: str) -> tuple[str, ...]:
@@ -128,18 +141,9 @@ class Objects(Process):
         return keys
 
     def _list(self, source: Sequence[str]) -> tuple[RemoteObject, ...]:
-        try:
-            command = [*_LIST, *self._no_head, *source]
-            timeout = remote_process.REQUEST_TIMEOUT * 4
-            raw = self._run(command, timeout=timeout, limit=_MAX_LISTING)
-            stored = map(self._decode, lsjson.read(raw, _MAX_LISTING))
-        except InputError as error:
-            raise self._malformed_listing(error) from error
-        except RemoteError as error:
-            if error.folder_absent:
-                return ()
-            raise
-        oldest_first = sorted(stored, key=lambda each: (each.name, *each.recency))
+        stored: list[RemoteObject] = []
+        self._scan(source, stored.append, _MAX_LISTING)
+        oldest_first = sorted(stored, key=lambda each: (each.name, *each.recency, each.key))
         return tuple({each.name: each for each in oldest_first}.values())
 
     def _decode(self, stored: RemoteObject) -> RemoteObject:
@@ -160,11 +164,6 @@ class Objects(Process):
     @functools.cached_property
     def _key(self) -> str:
         return self.settings.key
-
-    def _malformed_listing(self, error: InputError) -> RemoteError:
-        return RemoteError(
-            error_map.Kind.OTHER, f"cannot parse the listing of {self.location}: {error}"
-        )
 
     def _passphrase_error(self) -> RemoteError:
         if not self.settings.passphrases.texts:

@@ -36,7 +36,7 @@ from machine import files, writeback
 from machine.waiting import Backoff
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Generator, Sequence
+    from collections.abc import Generator, Sequence
 
     from backup.remote.lsjson import RemoteObject
 
@@ -44,7 +44,7 @@ Progress = Callable[[int, int], None]
 """Called about once a second with the bytes transferred and the total, or 0 if that is unknown."""
 _Run = Callable[[list[str]], object]
 _Download = Callable[[list[str], str], bool]
-# `get_listed` fails once this many objects have sent more data than the caller allows.
+# A download of several objects fails once this many have sent more data than the caller allows.
 _MAX_OVERSIZED = 5
 _ATTEMPTS = 4  # consecutive download attempts without progress
 _MIN_PROGRESS = 1 << 20  # bytes that an attempt must download to count as progress
@@ -468,35 +468,19 @@ class Remote(Objects):
             largest: objects of more bytes than this are skipped, whatever size the listing shows.
         """
         usable = [each for each in listed if each.is_readable and each.size <= largest]
-        for key in sorted({each.key for each in usable}):
-            self._get_listed(
-                {each.name for each in usable if each.key == key}, local, largest, key
-            )
-
-    def _get_listed(self, names: set[str], local: pathlib.Path, largest: int, key: str) -> None:
         options = ["--max-depth", "1", "--use-server-modtime", "--files-from-raw", "-"]
-        for _ in range(_MAX_OVERSIZED):
-            try:
-                self._copy_down(options, names, local, key, lambda: _count_files(local, largest))
-            except _OversizedError as error:
-                names.discard(str(error))
+        for key in sorted({each.key for each in usable}):
+            names = [each.name for each in usable if each.key == key]
+            if not (error := self._copy_down(options, names, local, largest, key, progress=len)):
                 continue
-            except RemoteError as error:
-                damaged = error.kind is error_map.Kind.CORRUPT or self._may_be_damage(error)
-                # If the operator's `crypt` has names in clear, only this shows a wrong password.
-                crypt = self.settings.sections.get(self.settings.crypt_remote, {})
-                has_any = any(local.iterdir())
-                if damaged and crypt.get("filename_encryption") == "off" and not has_any:
-                    raise self._crypt_password_error() from error
-                archived = error.kind is error_map.Kind.ARCHIVED
-                if not (damaged or archived or _affects_only_some(error, local)):
-                    raise
-            return
-        raise RemoteError(
-            error_map.Kind.CORRUPT,
-            f"the download was aborted: {self.location} sent more data than its listing declared "
-            "for several objects",
-        )
+            damaged = error.kind is error_map.Kind.CORRUPT or self._may_be_damage(error)
+            # If the operator's `crypt` has names in clear, only this shows a wrong password.
+            crypt = self.settings.sections.get(self.settings.crypt_remote, {})
+            if damaged and crypt.get("filename_encryption") == "off" and not any(local.iterdir()):
+                raise self._crypt_password_error() from error
+            archived = error.kind is error_map.Kind.ARCHIVED
+            if not (damaged or archived or _affects_only_some(error, local)):
+                raise error
 
     def get_all(self, names: Sequence[str], local: pathlib.Path, largest: int) -> None:
         """Download the named objects of this folder in parallel. See `get_listed` for arguments.
@@ -517,15 +501,10 @@ class Remote(Objects):
     def _get_all(self, names: Sequence[str], local: pathlib.Path, largest: int, key: str) -> None:
         options = self._named_on_stdin(names)
         largest = max([largest, *(path.stat().st_size for path in local.iterdir())])
-        try:
-            self._copy_down(options, names, local, key, lambda: _check_sizes(local, largest))
-        except _OversizedError as error:
-            message = f"{error} on {self.location} is larger than expected"
-            raise RemoteError(error_map.Kind.CORRUPT, message) from error
-        except RemoteError as error:
-            # A segment is large enough for its connection to drop, so the caller must judge that.
-            if not _affects_only_some(error, local):
-                raise
+        error = self._copy_down(options, names, local, largest, key, progress=sum)
+        # A segment is large enough for its connection to drop, so the caller must judge that.
+        if error and not _affects_only_some(error, local):
+            raise error
 
     def put_all(self, names: Sequence[str], local: pathlib.Path) -> None:
         """Upload the named files to this folder, in parallel unless the remote is a local folder.
@@ -554,34 +533,49 @@ class Remote(Objects):
     def _copy_down(
         self,
         options: Sequence[str],
-        names: Collection[str],
+        names: Sequence[str],
         local: pathlib.Path,
+        largest: int,
         key: str,
-        progress: Callable[[], int],
-    ) -> None:
-        """Download objects in one run of rclone, which times out if `progress` stays the same."""
-        if not names:
-            return
+        progress: Callable[[list[int]], int],
+    ) -> RemoteError | None:
+        """Download objects, except those that send more than `largest` bytes.
+
+        rclone times out if the result of `progress` for the sizes of the files stays the same.
+        Return its error, which may concern only some of the objects, or None.
+        """
         command = ["copy", "--transfers", "8", *_NO_MD5, *self._no_head, *options]
-        try:
-            with files.open_directory(local) as folder:
-                os.fchmod(folder, 0o777)
-                self._run(
-                    [*command, self._content_path("", key), remote_process.fd_path(folder)],
-                    "\n".join(names).encode(),
-                    timeout=remote_process.REQUEST_TIMEOUT * 4,
-                    check=progress,
-                    descriptors=(folder,),
-                    key=key,
+        oversized: list[str] = []
+        while left := [name for name in names if name not in oversized]:
+            if len(oversized) == _MAX_OVERSIZED:
+                raise RemoteError(
+                    error_map.Kind.CORRUPT,
+                    f"the download was aborted: {self.location} sent more data than its listing "
+                    "declared for several objects",
                 )
-        except RemoteError as error:
-            if error.kind is not error_map.Kind.FULL:
-                raise
-            raise RemoteError(
-                error.kind,
-                f"cannot read {self.location}: this unit's disk is full, or the remote's quota is "
-                "used up",
-            ) from error
+            try:
+                with files.open_directory(local) as folder:
+                    os.fchmod(folder, 0o777)
+                    self._run(
+                        [*command, self._content_path("", key), remote_process.fd_path(folder)],
+                        "\n".join(left).encode(),
+                        timeout=remote_process.REQUEST_TIMEOUT * 4,
+                        check=lambda: progress(_check_sizes(local, largest)),
+                        descriptors=(folder,),
+                        key=key,
+                    )
+                break
+            except _OversizedError as error:
+                oversized.append(str(error))
+            except RemoteError as error:
+                if error.kind is not error_map.Kind.FULL:
+                    return error
+                raise RemoteError(
+                    error.kind,
+                    f"cannot read {self.location}: this unit's disk is full, or the remote's "
+                    "quota is used up",
+                ) from error
+        return None
 
     def _content_path(self, name: str, key: str, crypt: str = encryption.READER) -> str:
         """Return the path through which rclone reads or writes an object's content.
@@ -601,24 +595,17 @@ def _affects_only_some(error: RemoteError, local: pathlib.Path) -> bool:
     return some or (error.protected and any(local.iterdir()))
 
 
-def _count_files(folder: pathlib.Path, largest: int) -> int:
-    """Like `_check_sizes`, but return the number of files."""
-    _check_sizes(folder, largest)
-    return len(os.listdir(folder))
-
-
-def _check_sizes(folder: pathlib.Path, largest: int) -> int:
-    """Return the total size in bytes of the files that rclone is downloading to `folder`.
+def _check_sizes(folder: pathlib.Path, largest: int) -> list[int]:
+    """Return the sizes in bytes of the files that rclone is downloading to `folder`.
 
     Raises:
         _OversizedError: a file grew beyond `largest` bytes. It has been removed.
     """
-    total = 0
+    sizes: list[int] = []
     with contextlib.suppress(FileNotFoundError):
         for path in folder.iterdir():
-            size = path.stat().st_size
-            total += size
-            if size > largest:
+            sizes.append(path.stat().st_size)
+            if sizes[-1] > largest:
                 path.unlink(missing_ok=True)
                 raise _OversizedError(re.sub(r"\.[0-9a-z]+\.partial$", "", path.name))
-    return total
+    return sizes

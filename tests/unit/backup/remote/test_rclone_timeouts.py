@@ -59,6 +59,17 @@ def test_get_all_keeps_larger_existing_files(slow, tmp_path):
     assert {path.name for path in (tmp_path / "got").iterdir()} == {"larger", "segment"}
 
 
+def test_oversized_segment_does_not_stop_the_download_of_the_others(scripted, tmp_path):
+    """They would count as damaged too."""
+    remote = scripted(
+        '#!/bin/sh\ncase "$*" in *lsf*) exit; esac\nfor target; do :; done\n'
+        'grep -q large && head -c 2000 /dev/zero >"$target/large" && exec sleep 60\n'
+        'echo x >"$target/small"'
+    )
+    remote.get_all(["large", "small"], tmp_path / "got", 1000)
+    assert [path.name for path in (tmp_path / "got").iterdir()] == ["small"]
+
+
 def test_get_listed_waits_while_objects_arrive(slow, tmp_path):
     """Actions download all manifests, so a fixed timeout would block listing and restoring."""
     slow('echo more >"$target/$part.json"').get_listed(LISTED, tmp_path / "got", 1000)
