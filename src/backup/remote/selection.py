@@ -63,10 +63,11 @@ def choose(
         proxies: the model's proxies, as in `RemoteSettings.proxies`.
         ca: the secret's `ca-cert` field.
     """
-    chosen = _select(related, path, config, bandwidth, environment, ca)
-    if chosen.settings is None or not proxies:
+    chosen = _select(related, path, config, environment, ca) if path.strip() else related
+    if chosen.settings is None:
         return chosen
-    settings = structs.replace(chosen.settings, proxies=proxies)
+    limit = f"{bandwidth}K" if bandwidth > 0 else ""
+    settings = structs.replace(chosen.settings, bandwidth=limit, proxies=proxies)
     return structs.replace(chosen, settings=settings)
 
 
@@ -147,16 +148,7 @@ def choose_copy(first: Choice, second: Choice) -> Choice:
     return Choice(state, message=f"Backups are not copied: {sentence}")
 
 
-def _select(
-    related: Choice, path: str, config: str | None, bandwidth: int, environment: str, ca: str
-) -> Choice:
-    path = path.strip()
-    limit = f"{bandwidth}K" if bandwidth > 0 else ""
-    if not path:
-        if related.settings and limit:
-            limited = structs.replace(related.settings, bandwidth=limit)
-            return structs.replace(related, settings=limited)
-        return related
+def _select(related: Choice, path: str, config: str | None, environment: str, ca: str) -> Choice:
     if related.state is not RemoteState.OFF:
         return Choice(
             RemoteState.INVALID,
@@ -170,12 +162,10 @@ def _select(
             "check that it has the field rclone-conf",
         )
     try:
-        return Choice(
-            RemoteState.READY,
-            remote_settings.from_config(path, config or "", limit, environment, ca),
-        )
+        settings = remote_settings.from_config(path, config or "", environment, ca)
     except RemoteError as error:
         return _to_invalid(error)
+    return Choice(RemoteState.READY, settings)
 
 
 def _to_invalid(error: RemoteError) -> Choice:

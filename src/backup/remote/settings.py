@@ -366,13 +366,11 @@ def with_encryption(
     return structs.replace(settings, config=config)
 
 
-def from_config(
-    path: str, config: str, bandwidth: str = "", environment: str = "", ca: str = ""
-) -> RemoteSettings:
+def from_config(path: str, config: str, environment: str = "", ca: str = "") -> RemoteSettings:
     """Return the settings for any rclone remote, with its slips corrected (see `slips`).
 
     `path` is the `backup-remote` option. `config`, `environment` and `ca` are the fields of the
-    `rclone-config` secret. For `bandwidth`, see `RemoteSettings`.
+    `rclone-config` secret.
 
     Raises:
         RemoteError: of kind CONFIG.
@@ -391,7 +389,6 @@ def from_config(
     return RemoteSettings(
         config=config_text.write(config_text.group(options)),
         path=path.strip(),
-        bandwidth=bandwidth.strip(),
         environment=assigned,
         extra_ca=_read_ca(ca) if ca.strip() else "",
     )

@@ -97,13 +97,13 @@ def test_unknown_encryption_is_rejected(encryption, key):
 @pytest.mark.parametrize("bandwidth", ["fast", "1 M", "10M --config x", "-1"])
 def test_invalid_bandwidth_is_rejected(bandwidth):
     with pytest.raises(RemoteError, match="bandwidth"):
-        remote_settings.from_config("/backups", "", bandwidth=bandwidth)
+        RemoteSettings("", "/backups", bandwidth=bandwidth)
 
 
 def test_settings_round_trip_and_fingerprint():
-    made = remote_settings.from_config("/backups", "[x]\ntype = local\n", "1M", "AWS_A=b")
+    made = remote_settings.from_config("/backups", "[x]\ntype = local\n", "AWS_A=b")
     assert RemoteSettings.from_json(made.to_json()) == made
-    other = remote_settings.from_config("/backups", "[x]\ntype = local\n", "2M", "AWS_A=b")
+    other = remote_settings.from_config("/backups", "[x]\ntype = local\n", "AWS_A=c")
     assert made.fingerprint != other.fingerprint
     with pytest.raises(RemoteError):
         RemoteSettings.from_json("{}")
