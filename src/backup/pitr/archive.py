@@ -280,26 +280,8 @@ class Archive:
         Raises:
             RemoteError: the remote cannot be read.
         """
-        missing, refused = self._download(segments, folder)
-        if missing and refused and refused.kind is not error_map.Kind.CORRUPT:
-            if refused.kind not in _BROKEN:
-                raise refused
-            paths = {each: folder / each.file for each in missing}
-            missing = [
-                s for s, path in paths.items() if not (self.is_intact(s, path) and path.exists())
-            ]
-        damaged = set(missing)
-        return tuple(segment for segment in segments if segment not in damaged)
-
-    def _download(
-        self, segments: Sequence[Segment], folder: pathlib.Path
-    ) -> tuple[list[Segment], RemoteError | None]:
-        """Download missing segments from the primary remote, and then from the secondary remote.
-
-        Return the segments that are still missing afterwards, and the first error or None.
-        """
         missing = _missing(segments, folder)
-        refused = None
+        refused = None  # the first error
         for remote in filter(None, (self.remote, self._copy)):
             if not missing:
                 break
@@ -310,7 +292,15 @@ class Archive:
             except RemoteError as error:
                 refused = refused or error
             missing = _missing(missing, folder)
-        return missing, refused
+        if missing and refused and refused.kind is not error_map.Kind.CORRUPT:
+            if refused.kind not in _BROKEN:
+                raise refused
+            paths = {each: folder / each.file for each in missing}
+            missing = [
+                s for s, path in paths.items() if not (self.is_intact(s, path) and path.exists())
+            ]
+        damaged = set(missing)
+        return tuple(segment for segment in segments if segment not in damaged)
 
     def delete(self, segments: Iterable[Segment]) -> int:
         """Delete segments, oldest first, and the leftovers of interrupted uploads.

@@ -11,7 +11,7 @@ import errors
 import progress
 from backup.catalog.manifest import Manifest
 from backup.catalog.signing import Keys
-from backup.pitr import archive, recovery_points, segment_list
+from backup.pitr import archive, auth_history, recovery_points, segment_list
 from backup.pitr.archive import DamagedError
 from backup.pitr.recovery_points import RebuildPlan
 from backup.remote import error_map
@@ -25,6 +25,8 @@ if TYPE_CHECKING:
     import pathlib
     from collections.abc import Sequence
 
+    from cluster.model.generation import PointInTime
+
 DOWNLOADS = "segments"
 """The folder next to the snapshot to which segments are downloaded. Files in it are reused."""
 
@@ -32,27 +34,20 @@ DOWNLOADS = "segments"
 def rebuild(
     path: pathlib.Path,
     base: Manifest,
-    revision: int,
-    digest: str,
+    point: PointInTime,
     source: archive.Archive,
     keys: Keys | None = None,
-    *,
-    enable_auth: bool = False,
     listed: tuple[archive.Segment, ...] = (),
-    chosen: str = "",
 ) -> str:
     """Truncate a backup to a revision, or roll it forward to that revision, in place.
 
     Args:
         path: the backup, decompressed and checked, in a private directory.
         base: its manifest.
-        revision: the last revision of the result.
-        digest: the `archive.chain_digest` of the segments to replay, or "" for none.
+        point: the revision, the segments to read, and whether to enable authentication.
         source: the archive, opened without keys so that it lists every segment.
         keys: the signing keys that were used to select the segments.
-        enable_auth: enable authentication in the result, even if the backup has it disabled.
         listed: the segments to replay, if the caller knows them. That saves a listing.
-        chosen: the segments to read (`segment_list.encode`), or "" if the plan has no list.
 
     Returns:
         A warning about the keys whose TTL was guessed, or "".
@@ -62,6 +57,7 @@ def rebuild(
         RemoteError: the rebuild failed for another reason. In both cases, `path` is unusable.
     """
     downloads = path.with_name(DOWNLOADS)
+    revision, chosen = point.revision, point.segment_list
     warning = ""
 
     def find_leases(missing: LeasedKeys) -> ArchivedLeases:
@@ -74,10 +70,10 @@ def rebuild(
                 warning = replay.truncate(path, revision, leases=find_leases)
         elif revision > base.revision:
             every = listed or source.list_segments(base.cluster_id)
-            found = _planned_segments(every, keys, base.revision, revision, digest, chosen)
+            found = _planned_segments(every, keys, base.revision, revision, point.segments, chosen)
             plan = RebuildPlan(revision, base, found)
             warning = roll_forward(path, plan, download(source, found, downloads))
-        if enable_auth:
+        if auth_history.AUTHENTICATION in point.extra_state:
             _enable_auth(path)
     except errors.ArchiveError as error:
         raise RemoteError(error_map.Kind.CORRUPT, str(error)) from error

@@ -425,13 +425,8 @@ def find_gap_end(segments: Iterable[archive.Segment], after: int) -> int:
     `after` is the revision of the newest backup, which makes earlier gaps irrelevant. A backup of
     the returned revision, or of a later one, makes the newest changes restorable again.
     """
-    end = 0
-    reached = after
-    for each in sorted(segments, key=lambda s: s.first):
-        if each.first > reached + 1:
-            end = each.first - 1
-        reached = max(reached, each.last)
-    return end
+    runs = split_at_gaps(sorted((s for s in segments if s.last > after), key=lambda s: s.first))
+    return runs[-1][0].first - 1 if runs and runs[-1][0].first > after + 1 else 0
 
 
 def split_at_gaps(segments: Iterable[archive.Segment]) -> list[list[archive.Segment]]:

@@ -128,9 +128,13 @@ def fetch(
             return _fetch_shared(source, directory, tls)
         with _naming_damage(source.id):
             fetched = _fetch_from_either(source, directory, remote, other)
-        if isinstance(source, PointInTime):
-            return _rebuild(source, fetched, remote, other, keys, listed)
-        return fetched
+        if not isinstance(source, PointInTime):
+            return fetched
+        assert remote and fetched.manifest  # noqa: S101
+        stored = archive.Archive(remote, source.folder, other)
+        warning = rebuild.rebuild(fetched.path, fetched.manifest, source, stored, keys, listed)
+        found = compression.digest(fetched.path)
+        return Fetched(fetched.path, found.size, found.sha256, fetched.manifest, warning=warning)
     except OSError as error:
         raise RemoteError(
             error_map.Kind.FULL,
@@ -263,30 +267,6 @@ def _is_downloaded(target: pathlib.Path, manifest: Manifest) -> bool:
     if not target.exists() or target.stat().st_size != manifest.size:
         return False
     return compression.digest(target).sha256 == manifest.sha256
-
-
-def _rebuild(
-    source: PointInTime,
-    fetched: Fetched,
-    remote: rclone.Remote | None,
-    other: rclone.Remote | None,
-    keys: Keys | None,
-    listed: tuple[archive.Segment, ...],
-) -> Fetched:
-    assert remote and fetched.manifest  # noqa: S101
-    warning = rebuild.rebuild(
-        fetched.path,
-        fetched.manifest,
-        source.revision,
-        source.segments,
-        archive.Archive(remote, source.folder, other),
-        keys,
-        enable_auth="authentication" in source.extra_state,
-        listed=listed,
-        chosen=source.segment_list,
-    )
-    found = compression.digest(fetched.path)
-    return Fetched(fetched.path, found.size, found.sha256, fetched.manifest, warning=warning)
 
 
 def _download_checked(

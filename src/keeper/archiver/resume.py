@@ -61,22 +61,21 @@ class Predecessor:
             found.append(each)
             if len(found) > 1 and each.last <= base.revision:
                 break
-        if found:
-            folder.mkdir(mode=0o700, exist_ok=True)
-            try:
-                whole = self._archive.is_intact(found[0], folder / "segment")
-                if whole:
-                    self._track_unrecorded(folder / "segment")
-            finally:
-                shutil.rmtree(folder, ignore_errors=True)
-            if not whole:
+        folder.mkdir(mode=0o700, exist_ok=True)
+        try:
+            if found and self._archive.is_intact(found[0], folder / found[0].file):
+                self._track_unrecorded(folder / found[0].file)
+            elif found:
                 log.warning(
                     "The archive's last segment, %s, is damaged. Deleting it, and archiving its "
                     "changes again",
                     found[0].name,
                 )
                 self._archive.delete([found.pop(0)])
-        if not waiting and self._is_other_history(found, folder):
+            is_other_history = not waiting and self._is_other_history(found, folder)
+        finally:
+            shutil.rmtree(folder, ignore_errors=True)
+        if is_other_history:
             log.warning("The archive ends with writes that the cluster lacks. Not continuing them")
             return ArchivePosition()
         for each in waiting[-1:]:
@@ -91,14 +90,11 @@ class Predecessor:
         last = next((each for each in newest_first if not each.is_empty), None)
         if last is None or last.last > self._client.revision():
             return False
-        folder.mkdir(mode=0o700, exist_ok=True)
         try:
             intact = self._archive.download_intact([last], folder)
             write = last_write.read_segment(folder / last.file) if intact else None
         except errors.ArchiveError:  # No restore can replay such a segment either.
             return False
-        finally:
-            shutil.rmtree(folder, ignore_errors=True)
         return write is not None and last_write.is_contradicted(self._client, last.last, write)
 
     def _track_unrecorded(self, path: pathlib.Path) -> None:

@@ -11,6 +11,7 @@ from backup.catalog.signing import Keys
 from backup.pitr import archive, rebuild
 from backup.remote import error_map
 from backup.remote.error_map import RemoteError
+from cluster.model.generation import PointInTime
 from support import memory_store
 
 if TYPE_CHECKING:
@@ -39,8 +40,9 @@ def test_rebuild_uses_only_planned_segments(tmp_path: pathlib.Path, known: bool)
     base, digest = memory_store.add(memory_store.Store(), 3, 10), archive.chain_digest([ours])
     if not known:
         digest = archive.chain_digest([forged])
+    point = PointInTime(revision=16, segments=digest)
     with pytest.raises(RemoteError, match="Free some space"):
-        rebuild.rebuild(tmp_path / "db", base, 16, digest, Recorded(ours, forged), keys)
+        rebuild.rebuild(tmp_path / "db", base, point, Recorded(ours, forged), keys)
 
 
 def test_full_disk_fails_before_download(
@@ -49,6 +51,7 @@ def test_full_disk_fails_before_download(
     free = shutil.disk_usage(tmp_path).free
     way = [archive.Segment(7, n, n, 1.0, 2.0, "0" * 32, size=free // 4) for n in range(11, 17)]
     base = memory_store.add(memory_store.Store(), 3, 10)
+    point = PointInTime(revision=16, segments=archive.chain_digest(way))
     with pytest.raises(RemoteError, match="Free some space") as refused:
-        rebuild.rebuild(tmp_path / "db", base, 16, archive.chain_digest(way), Recorded(*way))
+        rebuild.rebuild(tmp_path / "db", base, point, Recorded(*way))
     assert refused.value.kind is error_map.Kind.FULL

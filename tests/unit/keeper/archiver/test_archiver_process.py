@@ -277,7 +277,7 @@ def test_stale_download_deletes_no_segment(archiving, store, monkeypatch):
     segment = archive.Segment(7, 6, 10, 1.0, 2.0, digest)
     store.child("here/archive").put_bytes(segment.name, b"changes")
     (left := archiving._spool.folder / "last").mkdir()
-    (left / "segment.part").write_bytes(b"other")
+    (left / f"{segment.file}.part").write_bytes(b"other")
     archiving._predecessor.find_end(7, archiving._base)
     assert archive.Archive(store, "here").list_segments() == (segment,)
 
