@@ -91,7 +91,6 @@ class Plan(msgspec.Struct, frozen=True):
     Attributes:
         steps: executed in order. The caller then observes and plans again, unless a step has
             `ends_hook` set or is a `ScheduleReconcile`.
-        state: the status reason.
         timers: keys of the timers that should be running. The caller keeps these in `View.timers`,
             starts those that are new, and drops all others.
         withheld: what this unit would do if the charm were not paused.

@@ -137,7 +137,6 @@ class CertificateUpdate(msgspec.Struct, frozen=True):
     """The result of `update_certificates`.
 
     Attributes:
-        status: whether etcd can use the certificates.
         unchanged: they were checked recently, and this event cannot have changed them or any of
             the addresses in them.
         pins_version: the version of the list of trusted client certificates that is on disk.

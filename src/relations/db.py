@@ -38,8 +38,7 @@ class Credentials(records.Redacted, frozen=True):
     """Everything that a client application needs to connect to the cluster.
 
     Attributes:
-        client_cert: the PEM client certificate.
-        client_key: its PEM private key.
+        client_cert, client_key: PEM.
         client_ca: the PEM bundle of CAs that verifies the servers.
         connection_string: the client URLs, joined by commas.
         version: etcd's version, such as `3.5.16`.

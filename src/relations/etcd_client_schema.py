@@ -36,7 +36,6 @@ class RawRequest(msgspec.Struct, frozen=True):
 
     Attributes:
         id: its ID, or "" in version 0.
-        prefix: the requested prefix.
         salt: in version 1, a random value that the answer must repeat.
         secret: the URI of the secret with the client certificate, or "".
         inline_certificate: the certificate itself, possibly encrypted, or "". An application in
@@ -57,11 +56,8 @@ class Answer(msgspec.Struct, frozen=True):
 
     Attributes:
         prefix: the granted prefix.
-        username: the etcd user.
         fingerprint: the SHA-256 of the client certificate that every member now accepts.
-        urls: the client URLs.
         ca: the CAs that verify the servers, as PEM.
-        version: etcd's version.
     """
 
     prefix: str

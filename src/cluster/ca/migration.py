@@ -205,27 +205,28 @@ def may_sign_clients(record: TrackedCA | None, relation: int, *, trusted_now: bo
     return record.relation == relation
 
 
-def describe_unused(names: Collection[str], until: float, leader: str) -> str:
+def describe_unused(names: Collection[str], until: float, application: str) -> str:
     """Return the status note about CAs that are still published but no longer used.
 
-    The last of them is dropped at the Unix time `until`. `leader` is a name for `juju run`, such
-    as `etcd/leader`.
+    The last of them is dropped at the Unix time `until`.
     """
     end = wording.format_time(until)
     return (
         f"CA {', '.join(sorted(names))} is no longer used, but stays in the clients' CA bundle "
         f"until {end}. Restart clients that trust no other CA. To remove it now, run "
-        f"{juju_run.quoted(leader, 'finish-rotation')}"
+        f"{juju_run.quoted(application, 'finish-rotation')}"
     )
 
 
-def describe_wait(root: str, known: Mapping[str, TrackedCA], context: Context, leader: str) -> str:
+def describe_wait(
+    root: str, known: Mapping[str, TrackedCA], context: Context, application: str
+) -> str:
     """Return the status note that says why a new certificate is held back.
 
-    `root` is the SHA-256 of its root CA. `leader` is a name for `juju run`, such as `etcd/leader`.
+    `root` is the SHA-256 of its root CA.
     """
     waiting = "New server certificate is not in use yet"
-    finish = juju_run.quoted(leader, "finish-rotation")
+    finish = juju_run.quoted(application, "finish-rotation")
     record = known.get(root)
     if record is None:
         return f"{waiting}: waiting for the leader to record the new CA"
@@ -245,7 +246,7 @@ def describe_wait(root: str, known: Mapping[str, TrackedCA], context: Context, l
             f"{waiting}: related applications get one minute to load the new CA first. Restart "
             "clients that read their CA only at start"
         )
-    reissue = juju_run.quoted(leader, "generate-client-certificates")
+    reissue = juju_run.quoted(application, "generate-client-certificates")
     return (
         f"{waiting}: the new CA is missing from {count} issued client "
         f"bundle{'s' if count > 1 else ''}. Reissue with {reissue}, "

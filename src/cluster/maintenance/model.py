@@ -133,7 +133,6 @@ class Situation(msgspec.Struct, frozen=True):
         free_disk: the free space on this unit's data disk.
         full: a NOSPACE alarm is active.
         settled: the members have finished freeing the pages of the last compaction.
-        hold: the cluster operation that maintenance must wait for.
         history: how far the key history may be compacted. It is known only while a NOSPACE alarm
             is active.
     """
@@ -210,8 +209,6 @@ class Decision(msgspec.Struct, frozen=True):
     """The result of the policy.
 
     Attributes:
-        state: what maintenance is doing, or why it is not.
-        step: what to do now, if anything.
         awaited: the name of the member that must be defragmented before this one, in the states
             QUEUED and STALLED.
     """

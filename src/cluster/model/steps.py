@@ -41,23 +41,26 @@ class Step(msgspec.Struct, frozen=True):
 Steps = tuple[Step, ...]
 
 
-class Propose(Step, frozen=True):
-    """Leader: publish a proposed restore or recovery, or withdraw it if `proposal` is None."""
+class _Publish(Step, frozen=True):
+    """Base class of the steps that only write to a databag or a Juju secret."""
 
     ends_hook: ClassVar[bool] = True
     needs_etcd: ClassVar[bool] = False
+
+
+class Propose(_Publish, frozen=True):
+    """Leader: publish a proposed restore or recovery, or withdraw it if `proposal` is None."""
+
     proposal: Generation | None
     reason: str = ""
 
 
-class Commit(Step, frozen=True):
+class Commit(_Publish, frozen=True):
     """Leader: publish `Generation` as the cluster that all units must now run.
 
     If the published proposal has the same token, it is cleared.
     """
 
-    ends_hook: ClassVar[bool] = True
-    needs_etcd: ClassVar[bool] = False
     generation: Generation
 
 
@@ -67,11 +70,9 @@ class ConfirmPromotion(Commit, frozen=True):
     promotion: Promotion
 
 
-class RecordRole(Step, frozen=True):
+class RecordRole(_Publish, frozen=True):
     """Leader: publish a change of the application's role."""
 
-    ends_hook: ClassVar[bool] = True
-    needs_etcd: ClassVar[bool] = False
     record: RoleRecord
 
 
@@ -285,16 +286,14 @@ class ScheduleReconcile(Step, frozen=True):
     within: float = math.inf
 
 
-class Grant(Step, frozen=True):
+class Grant(_Publish, frozen=True):
     """Leader: grant the restart lock to a unit, or to none if `unit` is ""."""
 
-    ends_hook: ClassVar[bool] = True
-    needs_etcd: ClassVar[bool] = False
     unit: str
     number: int
 
 
-class Rotate(Step, frozen=True):
+class Rotate(_Publish, frozen=True):
     """Leader: start a CA rotation or advance it to the next stage.
 
     Attributes:
@@ -303,34 +302,25 @@ class Rotate(Step, frozen=True):
         again: restart the timer of the stage in `done` instead of advancing to the next stage.
     """
 
-    ends_hook: ClassVar[bool] = True
-    needs_etcd: ClassVar[bool] = False
     domain: str
     done: RotationStage | None = None
     again: bool = False
 
 
-class RenewCAs(Step, frozen=True):
+class RenewCAs(_Publish, frozen=True):
     """Leader: extend the validity of the CAs that are due. Their keys and names stay."""
 
-    ends_hook: ClassVar[bool] = True
-    needs_etcd: ClassVar[bool] = False
 
-
-class Fail(Step, frozen=True):
+class Fail(_Publish, frozen=True):
     """Publish that this unit could not prepare or start the new cluster with this token."""
 
-    ends_hook: ClassVar[bool] = True
-    needs_etcd: ClassVar[bool] = False
     token: str
     reason: str
 
 
-class RecordUpgrade(Step, frozen=True):
+class RecordUpgrade(_Publish, frozen=True):
     """Leader: publish the upgrade record."""
 
-    ends_hook: ClassVar[bool] = True
-    needs_etcd: ClassVar[bool] = False
     record: Upgrade
 
 

@@ -195,16 +195,13 @@ class Unit(msgspec.Struct, frozen=True):
         fault: what is wrong with its running member.
         hung_restarts: how often its hung etcd was restarted within the last hour.
         zone: its machine's availability zone, "" if it has none or has not published it.
-        bundled: the releases that its charm includes; see `Releases`.
+        bundled, marked_removed: see `Releases`.
         takeover: the phase of a takeover that it has seen, and why it cannot join, if there is a
             reason. See `cluster.takeover.rules`.
-        marked_removed: see `Releases`.
         replaced_by: the label of the last promotion order that it has found, or "".
         ahead: set while its machine or its disk is ahead of the generation record.
         disk_full: see `Disk.full`.
-        unchecked_copy: see `Disk`.
-        checked_transfers: see `Disk`.
-        foreign: see `Disk`.
+        foreign, unchecked_copy, checked_transfers: see `Disk`.
     """
 
     name: str
@@ -541,8 +538,6 @@ class View(msgspec.Struct, frozen=True, dict=True):
         units: all units known to Juju or to the peer relation, including this one.
         generation: the committed generation.
         proposal: the next generation, while a restore or recovery is being prepared.
-        disk: this unit's data root.
-        etcd: the cluster as seen from this unit.
         fresh_token: a random token for a new generation. The planner cannot make one, as it is
             pure.
         timers: the wall-clock start time of each running timer; see `Plan.timers`. The caller
@@ -565,7 +560,6 @@ class View(msgspec.Struct, frozen=True, dict=True):
             this.
         balanced: a load balancer is related.
         repairs: the cluster's automatic repairs, newest first.
-        role_record: the leader's record of the roles standby and replaced.
         order_problem: why this primary could not look for a promotion order. It is "" if it has
             looked, or need not look; see `data_gate.needs_order_check`.
     """

@@ -247,10 +247,6 @@ def _propose_backup(view: View, detail: SourceDetail) -> Steps | None:
     """
     if any(u.failure for u in view.units) and view.elapsed(RETRY_TIMER) <= REFETCH_DELAY:
         return None
-    return (steps.Propose(_from_backup(view, detail)),)
-
-
-def _from_backup(view: View, detail: SourceDetail) -> Generation:
     proposal = Generation(
         queries.next_number(view),
         view.fresh_token,
@@ -265,4 +261,4 @@ def _from_backup(view: View, detail: SourceDetail) -> Generation:
     )
     if isinstance(detail, RemoteBackup):
         detail = structs.replace(detail, automatic="yes")
-    return structs.replace(proposal, detail=detail)
+    return (steps.Propose(structs.replace(proposal, detail=detail)),)

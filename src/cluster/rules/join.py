@@ -138,8 +138,7 @@ def _start(view: View, generation: Generation, own: Unit) -> Steps:
     join = steps.Join(generation, initial_cluster(view, own))
     if own.peer_url is None or queries.another_may_be_restarting(view):
         return (join,)
-    size = max((member.size for member in view.etcd.members or ()), default=0)
-    return (join, steps.CatchUp(own.peer_url, size))
+    return (join, steps.CatchUp(own.peer_url, queries.largest_database(view)))
 
 
 def initial_cluster(view: View, own: Unit) -> str:

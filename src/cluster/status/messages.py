@@ -381,7 +381,8 @@ def _check_down(view: View) -> Status | None:
 
 def _check_stalled(view: View) -> Status | None:
     """Report this unit's stalled member, so that a stall is not mistaken for a loss of quorum."""
-    if message := _describe_packet_loss(view):
+    if lost := view.etcd.large_packets_lost:
+        message = machine_check.describe_packet_loss(lost)
         return State.QUORUM_LOST if queries.quorum_timed_out(view) else State.DEGRADED, message
     own = queries.own_unit(view)
     if stalls.needs_operator(view, own):
@@ -703,12 +704,6 @@ def _describe_cluster(view: View) -> Status:
 def _sentences(*parts: str) -> str:
     """Join the non-empty parts with full stops."""
     return ". ".join(filter(None, parts))
-
-
-def _describe_packet_loss(view: View) -> str:
-    """Return a message if large packets are lost between this unit and another, otherwise ""."""
-    units = view.etcd.large_packets_lost
-    return machine_check.describe_packet_loss(units) if units else ""
 
 
 def _firewall_advice(view: View) -> str:

@@ -320,12 +320,10 @@ def finish_obstacle(view: View) -> str:
     phase = queries.takeover_phase(view)
     if phase in (TakeoverPhase.REMOVING, TakeoverPhase.SWITCHING):
         return "The takeover is already being finished. See `juju status`"
+    if phase is TakeoverPhase.CANCELLING:
+        return "The takeover is being cancelled"
     if phase is not TakeoverPhase.JOINING:
-        return (
-            "The takeover is being cancelled"
-            if phase is TakeoverPhase.CANCELLING
-            else _NO_TAKEOVER
-        )
+        return _NO_TAKEOVER
     if view.etcd.members is None:
         return _NO_QUORUM
     late = [

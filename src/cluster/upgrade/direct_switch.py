@@ -79,9 +79,9 @@ def patch_failed_member(view: View) -> Steps | None:
     """
     if view.etcd.service is not Service.FAILED or view.disk.token is None:
         return None
-    record = rollout.current_record(view)
+    record = rollout.running_record(view)
     here = view.releases
-    holds_up = record is not None and record.phase.in_progress and record.to == here.active
+    holds_up = record is not None and record.to == here.active
     stuck = (view.etcd.members is None or holds_up) and not has_startable_data(view)
     later = versions.is_later_patch(here.offered, here.active)
     if stuck and later and release_transfer.is_known_good(view, here.offered):
@@ -103,10 +103,10 @@ def may_join(view: View, release: str) -> bool:
 
 def _conflicting_release(view: View, release: str) -> str:
     """Return a release in use that keeps `release` from joining, or ""; see `may_join`."""
-    record = rollout.current_record(view)
+    record = rollout.running_record(view)
     answered = [member.version for member in view.etcd.members or () if member.version]
     in_use = [preflight.lowest_release(view), min(answered, key=versions.minor_of, default="")]
-    if record is not None and record.phase.in_progress and not _only_backups_remain(view):
+    if record is not None and not _only_backups_remain(view):
         in_use.append(record.to if record.is_downgrade else record.previous)
     minor = versions.minor_of(release)
     return next((each for each in in_use if not _is_reachable(minor, versions.parse(each))), "")
@@ -156,8 +156,8 @@ def describe_incompatible(view: View) -> str:
     in_use = _conflicting_release(view, view.releases.active) or preflight.lowest_release(view)
     here, others = map(upgrade_record.version_of, (view.releases.active, in_use))
     advice = "Attach a release that the members can upgrade to"
-    record = view.upgrade
+    record = rollout.running_record(view)
     can_finish = view.etcd.members is not None  # A downgrade needs a quorum.
-    if record and record.is_downgrade and record.is_running_on(view.generation) and can_finish:
+    if record and record.is_downgrade and can_finish:
         advice = f"First {record.describe_wait(view.application)}"
     return f"etcd {here} cannot join members that run {others}. {advice}"

@@ -30,7 +30,7 @@ from hook.certificates import operator_clients
 from keeper import reporting, systemd_unit
 from machine import files, processes, state_file
 from machine.state_file import StateFile
-from relations import rclone_config
+from relations import option_secrets
 from relations.peer.schema import PeerError
 
 if TYPE_CHECKING:
@@ -119,13 +119,15 @@ class Backups:
     @classmethod
     def from_charm(cls, charm: ops.CharmBase, node: Node, related: Choice) -> Backups:
         """Build a `Backups` from the charm's options and the S3 relation's remote, `related`."""
-        config, environment, ca = rclone_config.read(charm.model, charm.config)
+        given = option_secrets.read(charm.model, charm.config, "rclone-config")
+        config = None if given is None else given.get("rclone-conf", "")
+        environment, ca = ((given or {}).get(key, "") for key in ("environment", "ca-cert"))
         settings = node.settings
         way = (config, settings.backup_bandwidth, environment, processes.proxies(), ca)
         chosen = selection.choose(related, settings.backup_remote, *way)
         second = selection.choose(selection.OFF, settings.backup_copy_remote, *way)
         model = charm.model
-        secret = rclone_config.read_fields(model, charm.config, encryption.OPTION)
+        secret = option_secrets.read(model, charm.config, encryption.OPTION)
         stored = keeper_files.SECRETS.read().remote if secret else None
         chosen, second = selection.encrypt((chosen, second), secret, stored)
         copy = selection.choose_copy(chosen, second)

@@ -35,6 +35,7 @@ class CaMigration:
 
     def __init__(self, peers: Peers, overlap: float, *, applications: bool):
         self._peers = peers
+        self._application = peers.name.partition("/")[0]
         self._overlap = overlap
         self._applications = applications
         self._ours: dict[str, str] = {}
@@ -101,7 +102,7 @@ class CaMigration:
     def waiting_message(self, chain: Chain) -> str:
         """Return a message that says why a certificate with this chain is not served yet."""
         return migration.describe_wait(
-            short_fingerprint(chain.root), self._known, self._policy_input(), self._leader
+            short_fingerprint(chain.root), self._known, self._policy_input(), self._application
         )
 
     def overlap_message(self) -> str:
@@ -111,7 +112,7 @@ class CaMigration:
             return ""
         names = {_common_name(each.pem.encode()) for each in unused}
         until = max(each.unused_since for each in unused) + self._overlap
-        return migration.describe_unused(names, until, self._leader)
+        return migration.describe_unused(names, until, self._application)
 
     def next_check(self) -> float | None:
         """Return the seconds until the leader must check the CA migration again.
@@ -128,10 +129,6 @@ class CaMigration:
         if own:  # Juju sends the leader no event for its own databag.
             return 1.0
         return soon if soon is not None and soon < _SOON else None
-
-    @property
-    def _leader(self) -> str:
-        return f"{self._peers.name.partition('/')[0]}/leader"
 
     def _policy_input(self) -> Context:
         """Return the input of the rules in `cluster.ca.migration`.

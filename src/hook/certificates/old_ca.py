@@ -21,7 +21,7 @@ import ops
 from msgspec import structs
 
 from cluster.model.mode import Stage
-from relations import certificates
+from relations import certificates, option_secrets
 from tls import certificate, old_credentials, renewal
 from tls.ca import Pair
 from tls.old_credentials import CLIENT, PEER, SERVER, OldCredentials
@@ -172,9 +172,7 @@ def _read_secret(model: ops.Model, node: Node) -> tuple[OldCredentials | None, s
             else f"There are no credentials. Set the option {OPTION}, or integrate the "
             "certificates endpoint with the old cluster's CA"
         )
-    try:
-        content = model.get_secret(id=str(uri)).get_content(refresh=True)
-    except (ops.SecretNotFoundError, ops.ModelError):
+    if not (content := option_secrets.read(model, node.options, OPTION)):
         grant = f"juju grant-secret {uri} {node.application}"
         return None, f"The secret in {OPTION} cannot be read. Run `{grant}`"
     try:

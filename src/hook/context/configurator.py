@@ -65,7 +65,7 @@ class EtcdConfigurator:
             errors.OptionsError: etcd cannot start with it. The file is unchanged.
             errors.EtcdError: the check could not run. The file is unchanged.
         """
-        config = self._build(initial, initial_cluster, token, compare)
+        config = self.config_for(None, initial, initial_cluster, token, compare)
         self._validate(config)
         changed = etcd_config.ensure_config(config)
         FINGERPRINT_FILE.write(self._node.settings.fingerprint)
@@ -91,15 +91,7 @@ class EtcdConfigurator:
         """Check the configuration as `configure` does, without writing it."""
         if not self._node.settings.has_default_etcd_options:
             install.await_install()  # the test start needs etcd, and apt changes the data root
-        self._validate(self._build())
-
-    def config_for(self, program: pathlib.Path | None = None) -> etcd_config.EtcdConfig:
-        """Return this unit's configuration for an etcd binary, by default the active one.
-
-        Raises:
-            errors.SettingError: that etcd cannot use the `extra-settings`.
-        """
-        return self._build(program=program)
+        self._validate(self.config_for())
 
     def _validate(self, config: etcd_config.EtcdConfig) -> None:
         validate_config(
@@ -121,14 +113,19 @@ class EtcdConfigurator:
         running = service.state() is Service.RUNNING and old in etcd_config.listening_urls()
         return (new, old) if running or not config_check.bind_error(host, port) else (new,)
 
-    def _build(
+    def config_for(
         self,
+        program: pathlib.Path | None = None,
         initial: InitialClusterState = InitialClusterState.EXISTING,
         initial_cluster: str = "",
         token: str = "",
         compare: bool = True,
-        program: pathlib.Path | None = None,
     ) -> etcd_config.EtcdConfig:
+        """Return this unit's configuration for an etcd binary, by default the active one.
+
+        Raises:
+            errors.SettingError: that etcd cannot use the `extra-settings`.
+        """
         node = self._node
         wanted = self._node.settings
         # Before `GATEWAY_CERT_SINCE`, etcd's HTTP gateway logs in with the server certificate.

@@ -110,7 +110,7 @@ class LocalState:
         before = self.read_timers()
         wanted = {clock: min(before.get(clock, now), now) for clock in clocks}
         if wanted != before:
-            _write_timers(wanted)
+            TIMERS_FILE.write({**wanted, _BOOT_KEY: _boot_time()})
 
     def cached_data_check(self, key: str) -> bool | None:
         """Return whether the data check cached under `key` found damage, or None if not cached."""
@@ -218,10 +218,6 @@ class LocalState:
             self.await_storage(
                 recorded, f"Run `juju exec --unit {self._unit} -- mount {recorded}`, or {gone}"
             )
-
-
-def _write_timers(timers: dict[str, float]) -> None:
-    TIMERS_FILE.write({**timers, _BOOT_KEY: _boot_time()})
 
 
 def _boot_time() -> float:

@@ -84,7 +84,6 @@ class Node(msgspec.Struct, frozen=True, dict=True):
 
     Attributes:
         options: the charm's options as configured, before they are parsed.
-        state: what this hook has changed so far.
         external_ca: an external CA signs the server certificate.
         event: the event of this hook, or None in an action.
         storage: attached storage that the data had not moved to when the hook began.
@@ -166,14 +165,14 @@ class Node(msgspec.Struct, frozen=True, dict=True):
             rotations=peers.rotations(),
             units=units,
             lock=peers.restart_lock(),
-            overdue=bool(record and record.is_overdue(policy.confirm_deadline, self._elapsed)),
+            overdue=bool(record and record.is_overdue(policy.confirm_deadline, self.elapsed)),
             migrating=any(not ca.trusted or ca.unused_since for ca in cas),
             reported=[unit.replaced_by for unit in units],
             wanted=policy.wanted_stage,
             paused=self.settings.paused,
         )
 
-    def _elapsed(self, timer: str) -> float:
+    def elapsed(self, timer: str) -> float:
         """Return the seconds for which one of the planner's timers has run."""
         now = time.time()
         return now - self.local_state.read_timers().get(timer, now)

@@ -95,7 +95,6 @@ class AdminConfig(msgspec.Struct, frozen=True):
         endpoints: client URLs, this unit's first.
         quota: the configured database quota, in bytes.
         units: the living units, with the peer URL, member ID and zone of each.
-        progress: the progress of a restore or a recovery.
         published: the endpoints that clients are given.
         identity: how to recognize the cluster, while `endpoints` includes old members.
     """

@@ -246,11 +246,7 @@ def _clear_state() -> None:
     """Delete the state that another application left on this machine."""
     for folder in (STATE_DIR, _KEEPER):
         shutil.rmtree(folder, ignore_errors=True)
-    clear_runtime_state()
-
-
-def clear_runtime_state() -> None:
-    """Delete the charm's files in /run, except the ops databases of hooks that may be running."""
+    # Keep the ops databases of hooks that may be running.
     with contextlib.suppress(FileNotFoundError):
         for path in files.MEMORY.iterdir():
             if path.suffix != ".db":

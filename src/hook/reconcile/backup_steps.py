@@ -7,29 +7,18 @@ import shutil
 from typing import TYPE_CHECKING
 
 import errors
-from cluster.model import steps
 from hook.backups import damage_reports, last_writes
 from hook.reconcile import observe
 from hook.restore import prepare, space_checks
 
 if TYPE_CHECKING:
+    from cluster.model.generation import Generation
     from hook.backups.manager import Backups
     from hook.context.unit import Node
 
 
-def execute(node: Node, backups: Backups, step: steps.Step) -> None:
-    """Execute one step."""
-    match step:
-        case steps.Prepare():
-            _prepare_restored_data(node, backups, step)
-        case steps.Finish():
-            _clean_up_after_restore(node, step)
-        case _:
-            raise TypeError(f"no handler for {step!r}")
-
-
-def _prepare_restored_data(node: Node, backups: Backups, step: steps.Prepare) -> None:
-    proposal = step.proposal
+def prepare_data(node: Node, backups: Backups, proposal: Generation) -> None:
+    """Execute `steps.Prepare`."""
     initial_member = proposal.initial_member(node.unit)
     if initial_member is None:
         raise errors.DataError(f"{node.unit} does not take part in this restore or recovery")
@@ -44,8 +33,8 @@ def _prepare_restored_data(node: Node, backups: Backups, step: steps.Prepare) ->
     node.root.finish_prepare(proposal.token)
 
 
-def _clean_up_after_restore(node: Node, step: steps.Finish) -> None:
-    record = step.generation
+def clean_up(node: Node, record: Generation) -> None:
+    """Execute `steps.Finish`."""
     for kept in node.root.list_retained():
         # Handle only the data that this restore or recovery replaced. Leave alone any data
         # that was moved aside by an earlier restore, or found on storage attached later.

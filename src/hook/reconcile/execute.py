@@ -372,10 +372,13 @@ class Executor:
 
     @do.register(steps.Prepare)
     @do.register(steps.Finish)
-    def _do_backup_step(self, step: steps.Step) -> None:
+    def _do_backup_step(self, step: steps.Prepare | steps.Finish) -> None:
         from hook.reconcile import backup_steps
 
-        backup_steps.execute(self._node, self._backups, step)
+        if isinstance(step, steps.Prepare):
+            backup_steps.prepare_data(self._node, self._backups, step.proposal)
+        else:
+            backup_steps.clean_up(self._node, step.generation)
 
     @do.register(steps.DryRun)
     @do.register(steps.EnableDowngrade)

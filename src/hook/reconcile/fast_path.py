@@ -18,7 +18,6 @@ import errors
 from backup import keeper_files
 from cluster.maintenance import messages as maintenance_messages
 from etcd.admin import drain
-from etcd.client.api import Client
 from etcd.datadir.root import DataRoot
 from etcd.release import install, staging
 from hook.reconcile import observe
@@ -28,28 +27,13 @@ from keeper.maintenance import store as maintenance_store
 from machine import codec, files, state_file
 from machine.state_file import StateFile
 from relations import liveness
-from tls import pem_files, renewal
+from tls import renewal
 
 if TYPE_CHECKING:
     from cluster.model.view import Disk, Etcd
     from hook.context.unit import Node, ObservedNode
 
 MAX_AGE = 3600.0  # seconds between full reconciles
-
-
-class _Connection(msgspec.Struct, frozen=True):
-    """How to reach etcd without calling Juju. Implements `observe.EtcdRoute`."""
-
-    root: str
-    local_url: str
-    urls: tuple[str, ...]
-    tls: tuple[str, ...]
-
-    def endpoints(self) -> tuple[str, ...]:
-        return self.urls
-
-    def client(self) -> Client:
-        return Client(self.urls, pem_files.TLSFiles(*map(pathlib.Path, self.tls)))
 
 
 class _IdleState(msgspec.Struct, frozen=True):
@@ -59,16 +43,14 @@ class _IdleState(msgspec.Struct, frozen=True):
         at: when it was recorded, in seconds since the epoch.
         until: when the next full reconcile is due.
         message: the message of the active status, without its advisories.
-        place: how to reach etcd.
         looks: the result of `_summarize`.
-        unit: this unit's name.
-        relations: the IDs of its relations to other applications.
+        relations: the IDs of this unit's relations to other applications.
     """
 
     at: float
     until: float
     message: str
-    place: _Connection
+    place: observe.Connection
     looks: str
     unit: str = ""
     relations: tuple[int, ...] = ()
@@ -88,7 +70,7 @@ def record_idle_state(node: ObservedNode, message: str, relations: tuple[int, ..
     if node.move_to is not None:
         return
     tls = node.current_admin_tls()
-    place = _Connection(
+    place = observe.Connection(
         str(node.root.path),
         node.local_url,
         node.unit_endpoints(),

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import logging
 import os
+import pathlib
 import secrets
 import time
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING
 
+import msgspec
 from msgspec import structs
 
 import errors
@@ -18,6 +20,7 @@ from cluster.model.view import Disk, Etcd, Fault, Member, Service, View
 from cluster.rules import alarms, bootstrap
 from etcd.admin import peer_links, peer_port
 from etcd.client import metrics
+from etcd.client.api import Client
 from etcd.datadir import inspection
 from etcd.faults import fault_reports
 from etcd.server import exit_reason, hold, service
@@ -29,16 +32,15 @@ from hook.reconcile import load_balancer, packet_loss, served_data
 from machine import state_file, untrusted
 from machine.state_file import StateFile
 from machine.waiting import wait_until
+from tls import pem_files
 
 if TYPE_CHECKING:
     import contextlib
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable
 
     from cluster.model.role_record import RoleRecord
     from cluster.model.view import Failure, Releases
-    from cluster.model.view import Failure as UnitFailure
     from etcd.client import responses
-    from etcd.client.api import Client
     from etcd.server.exit_reason import ExitReason
     from hook.backups.manager import Backups
     from hook.context.unit import Node, PreparedNode
@@ -158,7 +160,7 @@ class Observer:
 
         return RestoreSources(self._backups).find_recovery_source()
 
-    def _report_takeover(self, etcd: Etcd, disk: Disk, releases: Releases) -> UnitFailure | None:
+    def _report_takeover(self, etcd: Etcd, disk: Disk, releases: Releases) -> Failure | None:
         node = self._node
         record = node.peers.generation()
         if not node.settings.take_over and not (record and record.takeover):
@@ -200,24 +202,24 @@ def _old_members_still_serving(
     return fencing.old_members_still_serving(node)
 
 
-class EtcdRoute(Protocol):
-    """What `observe_etcd` needs to know about a unit."""
+class Connection(msgspec.Struct, frozen=True):
+    """The parts of a `Node` that reach etcd, stored so that `update-status` need not call Juju."""
 
-    @property
-    def local_url(self) -> str:
-        """The client URL of this unit's etcd."""
-        ...
+    root: str
+    local_url: str
+    urls: tuple[str, ...]
+    tls: tuple[str, ...]
 
-    def endpoints(self) -> Sequence[str]:
+    def endpoints(self) -> tuple[str, ...]:
         """Return the members' client URLs, this unit's first."""
-        ...
+        return self.urls
 
-    def client(self) -> contextlib.AbstractContextManager[Client]:
+    def client(self) -> Client:
         """Return a client for those endpoints."""
-        ...
+        return Client(self.urls, pem_files.TLSFiles(*map(pathlib.Path, self.tls)))
 
 
-def observe_etcd(node: EtcdRoute, *, ready: bool = True, moving: bool = False) -> Etcd:
+def observe_etcd(node: Node | Connection, *, ready: bool = True, moving: bool = False) -> Etcd:
     """Return the state of the local etcd service and of the cluster.
 
     `ready` means that the packages and certificates are installed. `moving` means that the data
@@ -294,7 +296,7 @@ def _installed_version(local: responses.EndpointStatus | None, stale: bool) -> s
         return ""
 
 
-def _clock_skewed(node: EtcdRoute, error: errors.EtcdError) -> bool:
+def _clock_skewed(node: Node | Connection, error: errors.EtcdError) -> bool:
     """Return whether the members are unreachable because this machine's clock is wrong."""
     if not isinstance(error, errors.UnreachableError):
         return False

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from typing import TYPE_CHECKING
 
 from msgspec import structs
@@ -57,6 +56,5 @@ def _is_suspect(node: Node, etcd: Etcd, unit: Unit) -> bool:
 def has_waited_for_quorum(node: Node) -> bool:
     """Return whether no quorum has responded for `Policy.quorum_wait`."""
     record = node.peers.generation()
-    timers = node.local_state.read_timers()
-    began = timers.get(queries.no_quorum_timer_key(record)) if record else None
-    return began is not None and time.time() - began > node.settings.policy.quorum_wait
+    waited = node.elapsed(queries.no_quorum_timer_key(record)) if record else 0.0
+    return waited > node.settings.policy.quorum_wait

@@ -22,6 +22,7 @@ from backup.standby.credentials import Primary
 from backup.standby.updates import Update
 from hook.access import record as access_record
 from hook.certificates import old_ca, operator_clients
+from relations import option_secrets
 from tls import issued, revocation
 from tls.ca import ClusterCAs
 
@@ -185,11 +186,9 @@ def read(model: ops.Model, node: Node) -> Export:
             f"{OPTION} was reset, but a standby keeps its role and its data. Set the option "
             "again, or remove this application"
         )
-    try:
-        content = model.get_secret(id=uri).get_content(refresh=True)
-    except (ops.SecretNotFoundError, ops.ModelError) as error:
+    if not (content := option_secrets.read(model, node.options, OPTION)):
         grant = f"juju grant-secret {uri} {node.application}"
-        raise ExportError(f"the secret in {OPTION} cannot be read. Run `{grant}`") from error
+        raise ExportError(f"the secret in {OPTION} cannot be read. Run `{grant}`")
     try:
         found = Export.from_text("\n".join(content.values()))
     except ValueError as error:

@@ -285,7 +285,7 @@ def test_finish_rotation_skips_the_overlap():
     world.people.append((world.now, frozenset({OURS})))
     related(world, "easyrsa", 3600)
     assert world.presented() == {OURS}
-    reported = migration.describe_wait("easyrsa", world.tracked, world.context(), "etcd/leader")
+    reported = migration.describe_wait("easyrsa", world.tracked, world.context(), "etcd")
     assert "`juju run etcd/leader generate-client-certificates`" in reported
     assert "`juju run etcd/leader finish-rotation`" in reported
     world.people.clear()  # The status has warned of these clients.
@@ -298,12 +298,12 @@ def test_finish_rotation_skips_dead_unit():
     world = World()
     world.units["etcd/2"].alive = False
     related(world, "easyrsa", 200)
-    reported = migration.describe_wait("easyrsa", world.tracked, world.context(), "etcd/leader")
+    reported = migration.describe_wait("easyrsa", world.tracked, world.context(), "etcd")
     assert "etcd/2" in reported and "finish-rotation" not in reported
     world.overlap = rotation_record.Overlap(DAY, ended=world.now)
     world.pass_time(random.Random(1), 200)
     assert world.presented() == {OURS}, "the unit may only be slow"
-    reported = migration.describe_wait("easyrsa", world.tracked, world.context(), "etcd/leader")
+    reported = migration.describe_wait("easyrsa", world.tracked, world.context(), "etcd")
     assert "`juju run etcd/leader finish-rotation`" in reported
     world.overlap = rotation_record.Overlap(DAY, ended=world.now)
     # The operator accepts that an application may still read the dead unit's databag.

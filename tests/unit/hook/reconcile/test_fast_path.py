@@ -59,7 +59,7 @@ class Unit:
             ),
         )
 
-    def look(self, place: observe.EtcdRoute) -> Etcd:
+    def look(self, place: observe.Connection) -> Etcd:
         assert tuple(place.endpoints()) == self.node.unit_endpoints()
         if isinstance(self.etcd, Exception):
             raise self.etcd

@@ -1,4 +1,4 @@
-"""Reading the `rclone-config` secret, which defines the remotes for backups."""
+"""Reading a secret that an option names."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import ops
 import pytest
 from ops import testing
 
-from relations import rclone_config
+from relations import option_secrets
 
 CONTENT = {
     "rclone-conf": "[vault]\ntype = local\n",
@@ -17,13 +17,7 @@ CONTENT = {
 
 @pytest.mark.parametrize(
     ("content", "granted", "expected"),
-    [
-        (CONTENT, True, tuple(CONTENT.values())),
-        ({"rclone-conf": "[vault]"}, True, ("[vault]", "", "")),
-        ({"other": "field"}, True, ("", "", "")),
-        (CONTENT, False, ("", "", "")),
-        (None, True, (None, "", "")),
-    ],
+    [(CONTENT, True, CONTENT), (CONTENT, False, {}), (None, True, None)],
 )
 def test_secret_is_read_only_if_set_and_granted(content, granted, expected):
     config = {"options": {"rclone-config": {"type": "secret"}}}
@@ -34,4 +28,7 @@ def test_secret_is_read_only_if_set_and_granted(content, granted, expected):
         config={"rclone-config": secret.id} if content else {},
     )
     with context(context.on.update_status(), state) as manager:
-        assert rclone_config.read(manager.charm.model, manager.charm.config) == expected
+        assert (
+            option_secrets.read(manager.charm.model, manager.charm.config, "rclone-config")
+            == expected
+        )

@@ -1,0 +1,20 @@
+"""The Juju secrets that the operator names in options, such as `rclone-config`."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import ops
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+
+def read(model: ops.Model, options: Mapping[str, object], option: str) -> Mapping[str, str] | None:
+    """Return the fields of an option's secret: None if it is unset, and {} if it is unreadable."""
+    if not (uri := options.get(option)):
+        return None
+    try:
+        return model.get_secret(id=str(uri)).get_content(refresh=True)
+    except (ops.SecretNotFoundError, ops.ModelError):
+        return {}
