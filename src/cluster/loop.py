@@ -9,7 +9,8 @@ a later hook. A departing unit (`_leave`) may get no later hook, so it keeps try
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable, Generator
+from typing import Any
 
 import msgspec
 from msgspec import structs
@@ -18,10 +19,6 @@ from cluster import plan as planner
 from cluster.model import generation, steps
 from cluster.model.view import View
 from cluster.plan import Plan
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Generator
-
 
 MAX_ROUNDS = 12
 """How many times one hook may observe, plan and act."""

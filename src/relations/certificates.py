@@ -17,19 +17,16 @@ import enum
 import json
 import math
 import time
-from typing import TYPE_CHECKING, Any, cast
+from collections.abc import Iterable, Mapping
+from typing import Any, cast
+
+import ops
 
 import records
 from machine import untrusted
 from machine.untrusted import InputError
 from relations import fields, liveness
 from tls import certificate, csr, renewal
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
-
-    import ops
-
 
 ENDPOINT = "certificates"
 _MAX_CN_LENGTH = 64

@@ -12,19 +12,14 @@ number to find a unit that still exists.
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING
+from collections.abc import Iterable
 
+import ops
 from msgspec import structs
 
 import records
 from relations import liveness
 from relations.peer import network
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    import ops
-
 
 _REMOTE_APPLICATION = re.compile(r"remote-[0-9a-f]{32}")
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 import contextlib
 import json
 import logging
-from typing import TYPE_CHECKING, Any, cast
+from collections.abc import Mapping
+from typing import Any, cast
 
 import ops
 
@@ -13,9 +14,6 @@ from cluster.analysis.routing import Pool
 from relations import fields, liveness
 from values import addresses, sans
 from values.invalid import InvalidValueError
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
 
 log = logging.getLogger(__name__)
 

@@ -13,13 +13,11 @@ import contextlib
 import logging
 import re
 import weakref
-from typing import TYPE_CHECKING, ClassVar
+from collections.abc import Mapping
+from typing import ClassVar
 
 import ops
 from ops import hookcmds
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
 
 log = logging.getLogger(__name__)
 

@@ -2,12 +2,9 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Mapping
 
 import ops
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
 
 
 def read(model: ops.Model, options: Mapping[str, object], option: str) -> Mapping[str, str] | None:

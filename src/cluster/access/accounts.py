@@ -4,18 +4,25 @@ from __future__ import annotations
 
 import enum
 import re
-from typing import TYPE_CHECKING, NamedTuple
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import NamedTuple
 
 import msgspec
 from msgspec import structs
 
-from cluster.access.model import CHARM_PREFIX, DB_USER, READ, ROLE_PREFIX, ROOT, Permission
+from cluster.access.model import (
+    CHARM_PREFIX,
+    DB_USER,
+    READ,
+    ROLE_PREFIX,
+    ROOT,
+    AccessRecord,
+    AccessView,
+    AuthStore,
+    OperatorClient,
+    Permission,
+)
 from values import juju_run
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping, Sequence
-
-    from cluster.access.model import AccessRecord, AccessView, AuthStore, OperatorClient
 
 
 class AuthOperation(enum.Enum):

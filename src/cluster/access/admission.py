@@ -7,18 +7,23 @@ invalid keeps its previous grant, so that a bad renewal does not cut off a runni
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Iterable, Iterator, Sequence
 
 from msgspec import structs
 
 from cluster.access import accounts, trust
-from cluster.access.model import CHARM_PREFIX, DB_USER, AccessGrant, Credential, Refusal, Rejection
+from cluster.access.model import (
+    CHARM_PREFIX,
+    DB_USER,
+    AccessGrant,
+    AccessRequest,
+    AccessView,
+    ClientCertificate,
+    Credential,
+    Refusal,
+    Rejection,
+)
 from values import juju_run
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Sequence
-
-    from cluster.access.model import AccessRequest, AccessView, ClientCertificate
 
 MAX_PREFIX_BYTES = 512
 MAX_NAME_BYTES = 48_000

@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 import enum
-from typing import TYPE_CHECKING, NamedTuple
+from collections.abc import Mapping
+from typing import NamedTuple
 
 import msgspec
 
 from cluster.model.rotation_record import Overlap
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
 
 ROOT = "root"
 """The name of etcd's administrator, and of the role that may do everything."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Mapping
 
 import msgspec
 from msgspec import structs
@@ -10,11 +10,7 @@ from msgspec import structs
 from cluster.access import accounts, trust
 from cluster.access.accounts import AuthChange, AuthOperation
 from cluster.access.admission import Admission
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-    from cluster.access.model import AccessRecord, AccessView, Rejection
+from cluster.access.model import AccessRecord, AccessView, Rejection
 
 
 class AccessPlan(msgspec.Struct, frozen=True):

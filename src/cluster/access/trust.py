@@ -9,16 +9,18 @@ one numbered "trust version", which costs one rolling restart.
 from __future__ import annotations
 
 import math
-from typing import TYPE_CHECKING
+from collections.abc import Iterable, Mapping
 
 from msgspec import structs
 
-from cluster.access.model import AccessGrant, CertificatePin, Credential, Trust
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
-
-    from cluster.access.model import AccessView, ClientCertificate
+from cluster.access.model import (
+    AccessGrant,
+    AccessView,
+    CertificatePin,
+    ClientCertificate,
+    Credential,
+    Trust,
+)
 
 SETTLE = 15.0
 """The queued changes are released once no further change has come for this many seconds."""

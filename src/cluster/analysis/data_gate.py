@@ -18,18 +18,14 @@ higher number than the restore that it undoes, so it is never mistaken for an ou
 from __future__ import annotations
 
 import enum
-from typing import TYPE_CHECKING, NamedTuple
+from collections.abc import Iterable
+from typing import NamedTuple
 
 from cluster.analysis import queries
 from cluster.model import steps
-from cluster.model.view import Ahead, Service
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from cluster.model.generation import Generation
-    from cluster.model.steps import Steps
-    from cluster.model.view import Unit, View
+from cluster.model.generation import Generation
+from cluster.model.steps import Steps
+from cluster.model.view import Ahead, Service, Unit, View
 
 ORDER_TIMER = "order"
 ORDER_WAIT = 120.0

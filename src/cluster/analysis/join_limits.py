@@ -6,13 +6,9 @@ data was replaced, because a faulty disk can lose the data again after every suc
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from cluster.analysis import queries
 from cluster.model import repair
-
-if TYPE_CHECKING:
-    from cluster.model.view import Etcd, View
+from cluster.model.view import Etcd, View
 
 WINDOW = 3600
 """Seconds for which a failed attempt or a replacement counts."""

@@ -7,13 +7,8 @@ and to forward a lease renewal to the raft leader. Leases would therefore expire
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from cluster.analysis import queries, wording
-from cluster.model.view import Service
-
-if TYPE_CHECKING:
-    from cluster.model.view import Link, View
+from cluster.model.view import Link, Service, View
 
 WAIT = 30.0
 """Seconds until a failing link is reported, or a link that cannot be observed is accepted."""

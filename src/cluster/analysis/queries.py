@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import functools
-from typing import TYPE_CHECKING
+from collections.abc import Iterable
 
 from msgspec import structs
 
@@ -14,9 +14,6 @@ from cluster.model import steps
 from cluster.model.generation import Generation, InitialMember, TakeoverPhase
 from cluster.model.mode import Stage
 from cluster.model.view import Disk, DiskFacts, KnownVoters, Member, Service, Unit, View
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
 
 DISK_READ_RATE = generation_model.DISK_READ_RATE
 

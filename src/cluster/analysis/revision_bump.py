@@ -6,14 +6,10 @@ Clients remember revisions. A watcher that resumes at a revision of the old stor
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Iterable
 
 from cluster.model.generation import Generation
 from cluster.model.view import DiskFacts, View
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
 
 MARGIN = 10**9
 """How many revisions a lost store may have reached beyond the newest known one.

@@ -10,16 +10,12 @@ from __future__ import annotations
 
 import collections
 import urllib.parse
-from typing import TYPE_CHECKING
+from collections.abc import Iterable, Sequence
 
 import msgspec
 
 from cluster.analysis import queries
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
-
-    from cluster.model.view import Member, RestartLock, Unit
+from cluster.model.view import Member, RestartLock, Unit
 
 DRAIN_DELAY = 5.0
 """Seconds that a load balancer gets to apply a list that the leader has published."""

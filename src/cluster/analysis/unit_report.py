@@ -2,18 +2,14 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Sequence
 
 from msgspec import structs
 
 from cluster.analysis import queries
 from cluster.model import generation
+from cluster.model.generation import Generation
 from cluster.model.view import Disk, Etcd, Failure, KnownVoters, Member, Releases, Unit
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from cluster.model.generation import Generation
 
 _NO_RELEASES = Releases()
 

@@ -3,15 +3,11 @@
 from __future__ import annotations
 
 import collections
-from typing import TYPE_CHECKING
+from collections.abc import Sequence
 
 from cluster.analysis import queries
 from cluster.model import generation
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from cluster.model.view import Member, Unit
+from cluster.model.view import Member, Unit
 
 
 def by_member(members: Sequence[Member], units: Sequence[Unit]) -> dict[int, str]:

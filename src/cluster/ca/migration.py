@@ -20,7 +20,7 @@ the member presents one from the cluster's own CA instead.
 from __future__ import annotations
 
 import math
-from typing import TYPE_CHECKING
+from collections.abc import Collection, Mapping
 
 import msgspec
 from msgspec import structs
@@ -28,10 +28,6 @@ from msgspec import structs
 from cluster.analysis import wording
 from cluster.model.rotation_record import Overlap, describe_unconfirmed
 from values import juju_run
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Mapping
-
 
 RELATION_DELAY = 60.0
 """Seconds that related applications have to read a CA once every unit has published it."""

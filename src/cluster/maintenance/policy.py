@@ -23,7 +23,7 @@ cluster, and below its quota etcd still appends each rejected write to the WAL.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Iterable
 
 from msgspec import structs
 
@@ -41,9 +41,6 @@ from cluster.maintenance.model import (
     Situation,
 )
 from values import windows
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
 
 RECOVERY_LIMIT = 3
 """How often a member is defragmented under NOSPACE within `RECOVERY_PERIOD`."""

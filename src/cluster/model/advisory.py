@@ -7,14 +7,11 @@ that applies, and `health` shows all of them.
 from __future__ import annotations
 
 import enum
-from typing import TYPE_CHECKING
+from collections.abc import Iterable
 
 import msgspec
 
 from values import juju_run
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
 
 
 class Topic(enum.Enum):

@@ -20,16 +20,13 @@ from __future__ import annotations
 import enum
 import functools
 import re
-from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, ClassVar, TypeVar
+from collections.abc import Callable, Mapping
+from typing import Any, ClassVar, TypeVar
 
 import msgspec
 from msgspec import structs
 
 import records
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 DISK_READ_RATE = 20e6
 """Bytes per second that etcd reads from a slow disk. It reads the whole database at start-up."""

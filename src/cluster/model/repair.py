@@ -2,12 +2,9 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Iterable
 
 import msgspec
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
 
 KEPT_PER_KIND = 6
 """How many records of each kind are kept, so that frequent repairs do not push out rare ones."""

@@ -8,13 +8,10 @@ SHA-256.
 from __future__ import annotations
 
 import enum
-from typing import TYPE_CHECKING
+from collections.abc import Iterable
 
 import msgspec
 from msgspec import structs
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
 
 PEER, CLIENT = "peer", "client"
 DOMAINS = (PEER, CLIENT)

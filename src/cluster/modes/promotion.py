@@ -14,21 +14,16 @@ from __future__ import annotations
 import contextlib
 import datetime
 import re
-from typing import TYPE_CHECKING
+from collections.abc import Collection
 
 from msgspec import structs
 
 from cluster.analysis import queries, revision_bump
 from cluster.model import steps
 from cluster.model.role_record import Order, Promotion
-from cluster.model.view import Fenced, Service
+from cluster.model.steps import Steps
+from cluster.model.view import Fenced, Service, View
 from cluster.rules import restore
-
-if TYPE_CHECKING:
-    from collections.abc import Collection
-
-    from cluster.model.steps import Steps
-    from cluster.model.view import View
 
 
 def label(order: Order) -> str:

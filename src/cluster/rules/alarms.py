@@ -10,7 +10,7 @@ are the ones that its unit has published as checked.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Iterable
 
 from msgspec import structs
 
@@ -19,9 +19,6 @@ from cluster.model import steps
 from cluster.model import view as view_model
 from cluster.model.steps import Steps
 from cluster.model.view import Disk, Etcd, Fault, Member, Unit, View
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
 
 DIVERGED = "it differs from the majority"
 

@@ -6,18 +6,13 @@ until the operator has checked them and has run `recover`.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Sequence
 
 from cluster.analysis import data_gate, queries, revision_bump
 from cluster.model import steps
 from cluster.model.generation import Generation, InitialMember, Rollback, Source
-from cluster.model.view import Service
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from cluster.model.steps import Steps
-    from cluster.model.view import Unit, View
+from cluster.model.steps import Steps
+from cluster.model.view import Service, Unit, View
 
 
 def build_record(outdated: Generation | None, units: Sequence[Unit]) -> Generation:

@@ -2,19 +2,15 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Iterator
 
 from cluster.analysis import queries, wording, zones
 from cluster.ca import rotation
 from cluster.model import advisory, versions
 from cluster.model.advisory import Advisory, Topic
+from cluster.model.view import View
 from cluster.status import repairs
 from cluster.upgrade import rollout
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from cluster.model.view import View
 
 
 def list_advisories(view: View) -> tuple[Advisory, ...]:

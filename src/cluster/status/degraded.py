@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Iterator
 
 from cluster.analysis import queries, wording
 from cluster.model import generation
 from cluster.model.view import Member, PeerPort, Unit, View
 from cluster.rules import stalls
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 
 def list_problems(view: View) -> list[str]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Iterable
 
 from cluster.analysis import queries, wording
 from cluster.model import generation, steps
@@ -17,9 +17,6 @@ from cluster.model.generation import (
 from cluster.model.repair import REQUESTED, Repair, replacement_summary
 from cluster.model.upgrade_record import UpgradePhase, version_of
 from cluster.model.view import View
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
 
 NOTE_PERIOD = 86400.0
 """Seconds for which the status mentions a notable repair."""

@@ -2,14 +2,10 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from cluster.analysis import queries, wording
 from cluster.model.generation import TakeoverPhase
+from cluster.model.view import View
 from cluster.takeover import rules
-
-if TYPE_CHECKING:
-    from cluster.model.view import View
 
 BLOCKED, BUSY, SERVING = "takeover-blocked", "takeover", "takeover-serving"
 

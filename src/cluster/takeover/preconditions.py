@@ -4,18 +4,15 @@ from __future__ import annotations
 
 import math
 import re
-from typing import TYPE_CHECKING, NamedTuple
+from collections.abc import Mapping
+from typing import NamedTuple
 
 import msgspec
 
 from cluster.analysis import wording
 from cluster.model import generation, versions
+from cluster.model.view import Alarm, Member, Releases
 from cluster.takeover import rules
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-    from cluster.model.view import Alarm, Member, Releases
 
 DISK_COPIES = 3
 """How many times the database must fit on a unit's disk: the data, its transfer, and a backup."""

@@ -10,23 +10,17 @@ reason why it cannot join. A phase that depends on all units ends only when all 
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Sequence
 
 from msgspec import structs
 
 from cluster.analysis import queries, wording
 from cluster.model import steps, versions
 from cluster.model.generation import Generation, Source, Takeover, TakeoverPhase
-from cluster.model.view import Service
+from cluster.model.steps import Steps
+from cluster.model.view import Member, Releases, Service, Unit, View
 from cluster.rules import join, local_member, rolling_restart
 from cluster.upgrade import release_transfer
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from cluster.model.steps import Steps
-    from cluster.model.view import Member, Releases, Unit, View
-
 
 REMOVAL_GAP = 5.0
 """Seconds between the removals of two old members, in which clients can change endpoints."""

@@ -7,7 +7,7 @@ other units' release. A joining unit gets the members' release through `release_
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Iterable
 
 from cluster.analysis import queries, quorum_loss
 from cluster.model import steps, upgrade_record, versions
@@ -15,9 +15,6 @@ from cluster.model.mode import Stage
 from cluster.model.steps import Steps
 from cluster.model.view import Service, Unit, View
 from cluster.upgrade import preflight, release_transfer, rollout
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
 
 
 def switch_empty_unit(view: View) -> Steps | None:

@@ -3,19 +3,13 @@
 from __future__ import annotations
 
 import time
-from typing import TYPE_CHECKING
+from collections.abc import Iterable
 
 from cluster.model import rotation_record
-from cluster.model.rotation_record import short_fingerprint
+from cluster.model.rotation_record import Rotation, short_fingerprint
 from etcd.server import config as etcd_config
 from tls import ca as tls_ca
 from tls import certificate, store
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from cluster.model.rotation_record import Rotation
-
 
 _TRUST_STORES = ("peer", etcd_config.GATEWAY)
 """The `ca.pem` files next to these certificates hold the CAs that etcd trusts."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Collection, Iterator
 
 import msgspec
 
@@ -10,11 +10,7 @@ from cluster.analysis import wording
 from cluster.model.advisory import Advisory, Topic
 from hook.context.settings import OPTIONS, SECRET_OPTIONS, Settings
 from values import classic_options
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator
-
-    from values.options import Raw
+from values.options import Raw
 
 _NEED_REMOTE = (
     "archive-interval",

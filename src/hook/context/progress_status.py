@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 import contextlib
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Generator
 
 import ops
 
 import progress
 from hook.context import progress_file
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Generator
 
 # Seconds between polls for progress. An operation that ends sooner never changes the status.
 _POLL_INTERVAL = 2.0

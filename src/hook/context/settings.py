@@ -7,7 +7,7 @@ import hashlib
 import itertools
 import json
 import shlex
-from typing import TYPE_CHECKING
+from collections.abc import Mapping, Sequence
 
 import msgspec
 from msgspec import structs
@@ -32,9 +32,6 @@ from values import (
 from values.etcd_options import EtcdOptions
 from values.invalid import AmbiguousValueError, InvalidValueError, quote
 from values.options import Raw, Value
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
 
 ETCD: Mapping[str, str] = {
     "port": "port",

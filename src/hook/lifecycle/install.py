@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import logging
-from typing import TYPE_CHECKING
+import pathlib
 
 import ops
 
@@ -23,10 +23,6 @@ from machine import apt, files, juju_exec, libraries, state_file, systemd
 from machine.state_file import StateFile
 from relations.peer import relation
 from relations.peer.schema import PeerError
-
-if TYPE_CHECKING:
-    import pathlib
-
 
 log = logging.getLogger(__name__)
 

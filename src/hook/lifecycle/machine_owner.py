@@ -13,7 +13,7 @@ import logging
 import os
 import pathlib
 import shutil
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Iterator
 
 import msgspec
 
@@ -26,9 +26,6 @@ from keeper import systemd_unit
 from machine import codec, files, state_file, systemd, waiting
 from machine.state_file import StateFile
 from values import juju_run
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
 
 log = logging.getLogger(__name__)
 

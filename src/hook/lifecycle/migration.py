@@ -11,7 +11,8 @@ import contextlib
 import logging
 import os
 import pathlib
-from typing import TYPE_CHECKING, Any, TypeVar
+from collections.abc import Callable
+from typing import Any, TypeVar
 
 import msgspec
 from msgspec import structs
@@ -32,9 +33,6 @@ from keeper import systemd_unit
 from machine import apt, codec, files, processes, procfs, systemd, untrusted
 from tls import csr
 from tls.deadline import Deadline
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 log = logging.getLogger(__name__)
 

@@ -15,7 +15,7 @@ import pathlib
 import re
 import shlex
 import subprocess
-from typing import TYPE_CHECKING
+from collections.abc import Iterator
 
 import errors
 from backup import keeper_files
@@ -27,9 +27,6 @@ from hook.lifecycle import admin_command, machine_owner
 from keeper import systemd_unit
 from machine import files, juju_exec, libraries, processes, sandbox, state_file, systemd
 from tls import client_archive, store
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 log = logging.getLogger(__name__)
 

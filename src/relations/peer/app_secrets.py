@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 import contextlib
-from typing import TYPE_CHECKING
+from collections.abc import Generator
 
 import ops
 
 from relations.peer.schema import PeerError
-
-if TYPE_CHECKING:
-    from collections.abc import Generator
 
 AUTHORITIES = "authorities"
 """The label of the secret that holds the cluster's CAs."""

@@ -7,17 +7,14 @@ from __future__ import annotations
 
 import contextlib
 import time
-from typing import TYPE_CHECKING
+from collections.abc import Mapping
+
+import ops
 
 import background
 from cluster import leadership
 from cluster.leadership import Leadership
 from relations.peer import goal_state
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-    import ops
 
 ENDPOINT = "cluster"
 

@@ -7,7 +7,7 @@ import json
 import socket
 import subprocess
 import urllib.parse
-from typing import TYPE_CHECKING
+from collections.abc import Iterable
 
 import msgspec
 import ops
@@ -17,9 +17,6 @@ from machine import processes
 from relations.peer.databags import ENDPOINT
 from relations.peer.schema import PeerError
 from values.sans import is_ip
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
 
 _TIMEOUT = 60.0  # seconds for `network-get`
 

@@ -15,13 +15,16 @@ import re
 import secrets
 import time
 import urllib.parse
-from typing import TYPE_CHECKING, TypeVar
+from collections.abc import Callable, Iterable, Mapping
+from typing import TypeVar
 
+import ops
 from msgspec import structs
 
 from backup.catalog import signing
 from backup.catalog.signing import Keys
 from cluster.analysis import queries
+from cluster.ca.migration import TrackedCA
 from cluster.model.generation import Generation, Source
 from cluster.model.role_record import RoleRecord
 from cluster.model.rotation_record import Overlap, Rotation, RotationStage
@@ -35,14 +38,6 @@ from relations.peer.goal_state import DanglingError
 from relations.peer.schema import PeerError
 from tls import ca
 from tls.ca import ClusterCAs
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping
-
-    import ops
-
-    from cluster.ca.migration import TrackedCA
-
 
 log = logging.getLogger(__name__)
 _Record = TypeVar("_Record")

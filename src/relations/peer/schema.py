@@ -5,7 +5,7 @@ from __future__ import annotations
 import functools
 import json
 import re
-from typing import TYPE_CHECKING
+from collections.abc import Mapping
 
 import msgspec
 from msgspec import structs
@@ -18,9 +18,6 @@ from cluster.model.upgrade_record import Upgrade
 from cluster.model.view import RestartLock, Unit
 from machine import codec, untrusted
 from machine.untrusted import InputError
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
 
 
 class PeerError(errors.Error):
