@@ -318,6 +318,7 @@ def test_no_message_overrides_a_safeguard(words):
 def test_only_the_preview_of_an_action_offers_its_confirmation():
     assert find_files("confirm=true") == {
         "values/juju_run.py",  # It only looks for the parameter.
+        "commands/etcd_admin.py",  # It looks for the parameter in a preview.
         "commands/backups/undelete.py",
         "commands/members/upgrade.py",
         "commands/recovery/recover.py",
