@@ -68,7 +68,11 @@ def _is_comparable(before: Assessment, now: Assessment) -> bool:
 
 
 def _find_gone(before: Assessment, now: Assessment) -> set[str]:
-    """Return the IDs of the sound backups that have gone, although retention keeps them."""
+    """Return the IDs of the sound backups that have gone, although retention keeps them.
+
+    Another unit may have pruned between the two listings. A backup that was pinned or found
+    damaged after that has since freed its place, so neither change counts here.
+    """
     listing = now.stored.listing
     present = {each.id for each in listing.manifests}
     old = before.listing
@@ -77,7 +81,12 @@ def _find_gone(before: Assessment, now: Assessment) -> set[str]:
         return set()
     times = {m.id: old.time_of(m) for m in gone} | dict(listing.times)
     signers = {**old.signers, **listing.signers}
-    both = (*listing.manifests, *gone)
+    unsound = {each.id for each in old.manifests if each.damage}
+    remaining = (
+        structs.replace(m, damage="") if m.damage and m.id not in unsound else m
+        for m in listing.manifests
+    )
+    both = (*remaining, *gone)
     restored = structs.replace(
         listing,
         manifests=catalog_listing.sort_newest_first(both, times, listing.listed_at, signers),
@@ -85,6 +94,7 @@ def _find_gone(before: Assessment, now: Assessment) -> set[str]:
         signers=signers,
         authentic=listing.authentic | old.authentic,
         owner=old.owner,
+        pins={i: pin for i, pin in listing.pins.items() if i in old.pins or i not in present},
     )
     folder = assess(structs.replace(now.stored, listing=restored), now.claimant, now.cluster_id)
     expired = expiry.find_backups(folder, listing.listed_at)

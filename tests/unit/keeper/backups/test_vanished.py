@@ -6,6 +6,7 @@ import pytest
 
 from backup.archiver_status import ArchiverStatus
 from backup.catalog.owner import Deletions
+from backup.catalog.pins import BackupPin
 from backup.catalog.signing import Keys
 from backup.continuity import vanished
 from backup.pitr.archive import Archive
@@ -92,6 +93,22 @@ def test_acceptance_covers_only_earlier_losses(site):
 def test_only_a_signed_record_excuses_a_deletion(site, keys, reported):
     memory_store.folder(site.store, keys).write_deletions(Deletions((site.ids[3],)))
     assert bool(site.remove(site.ids[3])) is reported
+
+
+@pytest.mark.parametrize("change", ["pin", "damage"])
+@pytest.mark.parametrize(("lost", "reported"), [(1, slice(0)), (2, slice(1, 2))])
+def test_later_change_does_not_turn_pruning_into_a_loss(
+    tmp_path, monkeypatch, change, lost, reported
+):
+    """Another unit backs up and prunes, and then the new backup stops counting for retention."""
+    site = Site(tmp_path, monkeypatch, "last=10")
+    site.now += 60
+    new, folder = site.take(), memory_store.folder(site.store, KEYS)
+    if change == "pin":
+        folder.pin(new.id, BackupPin())
+    else:
+        folder.write_manifest(new.with_damage(ValueError("its hash differs")))
+    assert list(site.remove(*site.ids[:lost])) == site.ids[reported]
 
 
 def test_shorter_retention_is_not_reported(site):
