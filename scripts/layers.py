@@ -23,7 +23,7 @@ LAYERS = {
     "hook": "run, failures, process > advisories, maintenance > reconcile, unit_status"
     " > standby > access > restore > backups > certificates, lifecycle > context",
     "keeper": "service > exporter > metrics > *",
-    "backup": "admin, exposure, standby > continuity, create > comparison, source > worker"
+    "backup": "admin, standby > continuity, create > comparison, source > worker"
     " > verify > restore, secondary > local, pitr, keeper_files, keeper_status, archiver_status"
     " > catalog > remote, schedule",
     "etcd": "admin, release, usage > faults, offline > server > changelog, datadir"

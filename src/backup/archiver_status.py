@@ -1,14 +1,20 @@
-"""The archiver's status file, which `health`, the metrics and the keeper read."""
+"""The archiver's status file, and which writes are lost if every machine is lost now."""
 
 from __future__ import annotations
 
+import math
+from typing import TYPE_CHECKING
+
 import msgspec
 
-from backup import keeper_files
+from backup import schedule
 from backup.catalog import listing
 from machine import codec, state_file
 from machine.state_file import Durability, StateFile
 from values import plurals
+
+if TYPE_CHECKING:
+    from backup.keeper_status import Status
 
 _STALE_AFTER = 60.0  # seconds after which a status is out of date
 _MAX_LAG = 300.0  # seconds of unarchived changes that count as a fault
@@ -85,7 +91,7 @@ class ArchiverStatus(msgspec.Struct, frozen=True):
         why = f": {self.error}" if self.error else ""
         return f"The archive of changes is {listing.format_duration(self.lag(now))} behind{why}"
 
-    def summary(self, now: float, backups: keeper_files.Status) -> str:
+    def summary(self, now: float, backups: Status) -> str:
         """Return the summary of the archive for `health`, or "" if this unit does not archive.
 
         `backups` is the keeper's status.
@@ -115,6 +121,25 @@ class ArchiverStatus(msgspec.Struct, frozen=True):
         if self.gap:
             lines.append(f"{self.gap}, {listing.format_duration(max(now - self.gap_at, 0))} ago")
         return "\n".join(lines)
+
+
+def seconds_at_risk(
+    status: Status, archiver: ArchiverStatus, now: float, archived_until: float = 0.0
+) -> float:
+    """Return the seconds of recent writes that the remote may lack, or infinity for all writes.
+
+    Only one unit runs the archiver. On the others, the archive counts only if the caller has
+    listed it: `archived_until` is the Unix time up to which it continues the newest backup.
+    """
+    if not status.newest:
+        return math.inf
+    times = [status.covered_at(now), archived_until]
+    if archiver.gap_end <= status.newest_revision:
+        times.append(archiver.stored_until(now))
+    if status.verification_error:
+        times = [status.verified_at]
+    covered = schedule.latest_past_time(times, now)
+    return max(now - covered, 0.0) if covered else math.inf
 
 
 _STATUS = codec.Codec(ArchiverStatus, dict.fromkeys(("gap", "error"), codec.Form(sanitize=True)))

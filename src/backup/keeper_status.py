@@ -196,7 +196,7 @@ class Status(msgspec.Struct, frozen=True):
         return "" if catching_up else archive_problem
 
     def summary(self, now: float) -> str:
-        """Return the lines on backups for `health`. `backup.exposure` says what can be lost."""
+        """Return the lines on backups for `health`. See also `backup.archiver_status`."""
         if self.role == "off":
             return "Backups are off"
         if self.write_denial:

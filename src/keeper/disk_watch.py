@@ -1,10 +1,12 @@
-"""Watches etcd's own fsync metrics, and reports a slow disk before the member stalls."""
+"""Watches the data disk: its speed, to report it before the member stalls, and its owner."""
 
 from __future__ import annotations
 
 import collections
 import contextlib
+import logging
 import math
+import os
 from typing import TYPE_CHECKING
 
 import errors
@@ -18,6 +20,8 @@ if TYPE_CHECKING:
     import pathlib
     from collections.abc import Callable
 
+log = logging.getLogger("etcd-keeper")
+
 INTERVAL = 30.0  # seconds between samples
 WINDOW = 300.0  # seconds
 SLOW_SYNC = 0.128
@@ -28,7 +32,7 @@ _SYNCS = "etcd_disk_wal_fsync_duration_seconds"
 
 
 class DiskWatch:
-    """Writes `keeper_files.SLOW_DISK` while too many of the recent syncs were slow."""
+    """Writes `keeper_files.SLOW_DISK` while too many of etcd's recent syncs were slow."""
 
     def __init__(
         self,
@@ -78,4 +82,40 @@ def status_note(
     return (
         f"slow disk {procfs.describe_disk(data)}: {percent}% of recent syncs took over "
         f"{SLOW_SYNC * 1000:.0f} ms. Run {juju_run.quoted(unit, 'check-machine')}"
+    )
+
+
+class RootWatch:
+    """Triggers one hook when the keeper has been locked out of the data root.
+
+    Hardening guides give `/var/lib/etcd` to the etcd user. The keeper's sandbox can neither enter
+    such a directory nor change its owner, but every hook changes the owner back.
+
+    Attributes:
+        problem: the result of `describe_owner` at the last check.
+    """
+
+    def __init__(self, trigger_hook: Callable[[], object]) -> None:
+        self._trigger_hook = trigger_hook
+        self.problem = ""
+
+    def check(self, data_root: pathlib.Path | None) -> None:
+        """Check the data root, if the keeper has one."""
+        problem = describe_owner(data_root) if data_root else ""
+        if problem and not self.problem:
+            log.warning("%s", problem)
+            self._trigger_hook()
+        self.problem = problem
+
+
+def describe_owner(data_root: pathlib.Path) -> str:
+    """Return a message if another user owns the data root, or else ""."""
+    try:
+        if data_root.stat().st_uid == os.geteuid():
+            return ""
+    except OSError:
+        return ""
+    return (
+        f"{data_root} must belong to root, and the next hook changes it back. Apply hardening "
+        f"rules to etcd's data directory instead, which is {data_root}/current/etcd"
     )

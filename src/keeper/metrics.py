@@ -12,7 +12,7 @@ import msgspec
 from msgspec import structs
 
 import errors
-from backup import archiver_status, exposure, keeper_files, schedule
+from backup import archiver_status, keeper_files, schedule
 from backup.continuity import missing, reverted
 from backup.standby.status import StandbyStatus
 from cluster.maintenance import policy
@@ -253,7 +253,7 @@ def _unsaved(
     backups: keeper_files.Status, archive: archiver_status.ArchiverStatus, now: float
 ) -> Iterator[str]:
     """Yield the metrics that say which writes are lost if every unit is lost now."""
-    at_risk = exposure.seconds_at_risk(backups, archive, now)
+    at_risk = archiver_status.seconds_at_risk(backups, archive, now)
     text = "Unix time up to which the backups and the archive have every write, or 0."
     yield _gauge("etcd_charm_saved_timestamp_seconds", text, max(now - at_risk, 0.0))
     revisions = _revisions_since_backup(backups)

@@ -1,12 +1,14 @@
-"""Watches the cluster between hooks, and triggers a hook when its health changes.
+"""Watches the cluster between hooks, and triggers a hook when its state changes.
 
-Juju sends no event for an etcd alarm, a lost leader or a dead machine, and `update-status` runs
-only every five minutes. It may also send no event for a unit that was removed with `--force`, if
-that unit stays in the peer relation.
+Juju sends no event for an etcd alarm, a lost leader, a dead machine, a crash or a change of
+authentication, and `update-status` runs only every five minutes. It may also send no event for a
+unit that was removed with `--force`, if that unit stays in the peer relation.
 """
 
 from __future__ import annotations
 
+import contextlib
+import logging
 import math
 import time
 from typing import TYPE_CHECKING
@@ -14,14 +16,18 @@ from typing import TYPE_CHECKING
 import msgspec
 
 import errors
-from backup import keeper_files
+from backup import keeper_files, worker
 from cluster.analysis import absence
 from cluster.model.view import Member
 from etcd.client.api import Client
+from etcd.faults import crashes
+from etcd.server import service
 from machine.waiting import Backoff
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
+
+log = logging.getLogger("etcd-keeper")
 
 _POLL_INTERVAL = 5.0  # seconds between polls
 _CONFIRM_DELAY = 3.0  # seconds until the second poll that confirms a change
@@ -35,6 +41,9 @@ _BACKOFF = (15.0, 120.0)  # seconds between triggered hooks: initial and maximum
 _RECHECK_INTERVAL = 40.0  # seconds between hooks on the Juju leader while a member is unreachable
 # Seconds after which the Juju leader stops triggering repeated hooks for an unreachable member.
 _RECHECK_PERIOD = 3600.0
+# The minimum seconds between two hooks that `AuthWatch` triggers. This is also the polling
+# interval while authentication is enabled.
+_AUTH_PAUSE = 60.0
 
 
 class Reachability(msgspec.Struct, frozen=True):
@@ -189,3 +198,73 @@ def probe_members(client: Client) -> Reachability:
 
 def _label(member: Member) -> str:
     return member.name or f"{member.id:x}"
+
+
+class AuthWatch:
+    """Triggers a hook when etcd's authentication setting differs from what the charm recorded.
+
+    It does so only on the Juju leader. The hook records the flag in the peer relation, which
+    survives the loss of every machine. Automatic recovery reads it there, because no backup may
+    have been taken since the change.
+    """
+
+    def __init__(self, trigger_hook: Callable[[], object]) -> None:
+        self._trigger_hook = trigger_hook
+        self._recorded = False
+        self._paused_until = -math.inf
+
+    def poll(self, inputs: keeper_files.Inputs) -> None:
+        """Ask etcd whether authentication is enabled, unless polling is paused.
+
+        Trigger a hook if the answer differs from what the charm has recorded.
+        """
+        recorded = inputs.auth_recorded
+        if recorded == self._recorded and time.monotonic() < self._paused_until:
+            return
+        if not inputs.config.is_leader:
+            return
+        try:
+            with worker.cluster_from_config(inputs.config).client() as client:
+                enabled = client.auth_enabled()
+        except (ValueError, errors.EtcdError) as error:  # the unit's status already shows these
+            log.debug("Cannot determine whether authentication is enabled: %s", error)
+            return
+        if enabled != recorded:
+            self._trigger_hook()
+        # Poll less often while authentication is enabled, because etcd 3.4 then logs a warning for
+        # each poll. Only an administrator can disable it.
+        self._recorded = recorded
+        self._paused_until = time.monotonic() + _AUTH_PAUSE if enabled or recorded else -math.inf
+
+
+class CrashWatch:
+    """Reads the journal whenever etcd has stopped or started, and writes `crashes.FILE`.
+
+    The status, `health` and the metrics read that file. It outlives a reboot, which the journal
+    may not.
+    """
+
+    def __init__(self, trigger_hook: Callable[[], object]) -> None:
+        self._trigger_hook = trigger_hook
+        self._checked_start: int | None = None
+
+    def poll(self, _: keeper_files.Inputs) -> None:
+        """Record new crashes, forget old ones, and trigger a hook if that changed anything."""
+        now = time.time()
+        started = _read_start_time()
+        stored = crashes.FILE.read()
+        recent = crashes.select_recent(stored, now)
+        if started != self._checked_start:
+            since = recent[-1].at if recent else now - crashes.PERIOD
+            recent = crashes.select_recent([*recent, *crashes.find(since)], now)
+        if tuple(recent) != stored:
+            crashes.FILE.write(tuple(recent))
+            self._trigger_hook()
+        self._checked_start = started
+
+
+def _read_start_time() -> int:
+    """Return a value that changes with each start of etcd, or 0 while it is stopped."""
+    with contextlib.suppress(OSError):
+        return service.STARTED.stat().st_mtime_ns
+    return 0

@@ -35,23 +35,14 @@ from etcd.admin import drain
 from etcd.client import grpc_channel
 from etcd.client.api import Client
 from etcd.usage import trend
-from keeper import (
-    crash_watch,
-    disk_watch,
-    local_snapshots,
-    reporting,
-    systemd_unit,
-    watchdog,
-)
-from keeper.auth_watch import AuthWatch
+from keeper import disk_watch, local_snapshots, reporting, systemd_unit, watchdog
 from keeper.backups.scheduler import BackupScheduler
 from keeper.exporter import Exporter
 from keeper.fencing import FenceGuard
 from keeper.maintenance import disk_space
 from keeper.maintenance.maintainer import Maintainer, MaintenancePaths
-from keeper.monitor import ClusterMonitor
-from keeper.standby.primary import PrimaryLink
-from keeper.standby.publisher import UpdatePublisher
+from keeper.monitor import AuthWatch, ClusterMonitor, CrashWatch
+from keeper.standby.primary import PrimaryLink, UpdatePublisher
 from keeper.standby.tasks import StandbyTasks
 from machine import untrusted
 
@@ -122,7 +113,7 @@ def _start_tasks(
         ("metrics-port", exporter.apply_config, 5.0, 5.0),
         ("remote-metrics-port", remote_exporter.apply_config, 5.0, 5.0),
         ("disk-watch", disk_watch.DiskWatch(trigger).poll, disk_watch.INTERVAL, 60.0),
-        ("crash-watch", crash_watch.CrashWatch(trigger).poll, crash_watch.INTERVAL, 60.0),
+        ("crash-watch", CrashWatch(trigger).poll, 5.0, 60.0),
         ("standby-archive", standby.follow_archive, 1.0, 30.0),
         ("standby-fencing", PrimaryLink(trigger).check, 1.0, 5.0),
         ("standby-fencing-copy", PrimaryLink(trigger, copy=True).check, 1.0, 5.0),

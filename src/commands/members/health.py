@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from msgspec import structs
 
 import errors
-from backup import archiver_status, exposure, keeper_files, keeper_status
+from backup import archiver_status, keeper_files, keeper_status
 from backup.admin import current_status
 from backup.admin.current_status import CurrentStatus
 from backup.catalog import listing, manifest
@@ -185,7 +185,7 @@ def _check_backups(
         found["remote"] = remote
     if local:
         found["local-snapshots"] = local
-    seconds = exposure.seconds_at_risk(status, archiver, now, current.archived_until)
+    seconds = archiver_status.seconds_at_risk(status, archiver, now, current.archived_until)
     return _describe_risk(config, seconds), found
 
 

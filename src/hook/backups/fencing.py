@@ -1,19 +1,25 @@
-"""Detects members that still serve data that a restore or a recovery has replaced.
+"""Asks the peers which generation they serve, after a restore or a recovery.
 
-This module also writes the list of peers that the keeper service watches for this purpose.
+That finds the members that still serve replaced data, and shows whether the new members have
+started. This module also writes the list of peers that the keeper asks (`keeper.fencing`).
 """
 
 from __future__ import annotations
 
+import functools
 import logging
+import time
 from typing import TYPE_CHECKING
 
 from backup import keeper_files
 from backup.keeper_files import KnownPeers
 from cluster.model import generation
+from etcd.admin import peer_port
+from etcd.server import config as etcd_config
 from etcd.server import service
 from keeper import fencing
 from machine import codec
+from machine.waiting import wait_until
 from tls import generation_uri
 from tls.generation_uri import GenerationId
 
@@ -23,10 +29,10 @@ if TYPE_CHECKING:
     from cluster.model.view import Member
     from hook.context.unit import Node, ObservedNode
 
-
 log = logging.getLogger(__name__)
 
 _MAX_FORMER = 24  # former members to remember
+_POLL = 0.05  # seconds
 
 
 def write_fence_config(node: ObservedNode) -> None:
@@ -88,3 +94,24 @@ def query_generations(node: Node, urls: Iterable[str]) -> dict[str, GenerationId
     except OSError as error:
         log.warning("Cannot check whether peers still serve replaced data: %s", error)
         return {}
+
+
+def all_started(node: Node, wait: float = 0.0) -> bool:
+    """Return whether all initial members of a restored or recovered cluster have reached quorum.
+
+    The result is False unless a restore or a recovery is waiting to be confirmed. Wait up to
+    `wait` seconds for the members.
+    """
+    record = node.peers.generation()
+    if record is None or not record.blocks_clients:
+        return False
+    wanted = GenerationId.of(record.number, record.token)
+    tls = etcd_config.tls_files("peer", node.certificates.path("peer").parent)
+    until = time.monotonic() + wait
+    for initial_member in record.initial_members:
+        has_started = functools.partial(
+            peer_port.has_started, initial_member.peer_url, wanted, tls
+        )
+        if not wait_until(has_started, until - time.monotonic(), _POLL):
+            return False
+    return True

@@ -141,7 +141,7 @@ class Backups:
         must fit the folder. The keeper continues with the previous remote until then, and while
         the new settings are invalid or unreadable.
         """
-        self.node.root.reclaim_ownership()  # See `keeper.backups.root_access`.
+        self.node.root.reclaim_ownership()  # See `keeper.disk_watch`.
         publish_snapshots(self.node)
         scrapers = b"".join(operator_clients.scraper_certificates(self.node).values())
         keeper_files.update(keeper_files.INPUTS, scrapers=scrapers.decode())

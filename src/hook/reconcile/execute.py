@@ -19,7 +19,7 @@ from etcd.datadir.stamp import Stamp
 from etcd.server import config as etcd_config
 from etcd.server import first_start, hold, service
 from etcd.server.config import InitialClusterState
-from hook.backups import initial_members
+from hook.backups import fencing
 from hook.context import config_rollout, local_state
 from hook.reconcile import join_progress
 from machine import files
@@ -179,7 +179,7 @@ class Executor:
         service.start(wait=START_WAIT)
         # Wait for the other restored members, so that this hook can also confirm the restore.
         if hold.is_active() and self._node.peers.is_leader():
-            initial_members.all_started(self._node, INITIAL_MEMBERS_WAIT)
+            fencing.all_started(self._node, INITIAL_MEMBERS_WAIT)
 
     def _configure(self, *, compare: bool = True) -> None:
         """Write the configuration. If that fails, let etcd start with the existing file."""

@@ -21,8 +21,7 @@ from etcd.admin import drain
 from etcd.datadir.root import DataRoot
 from etcd.release import install, staging
 from hook.reconcile import observe
-from keeper import reporting
-from keeper.backups import root_access
+from keeper import disk_watch, reporting
 from keeper.maintenance import store as maintenance_store
 from machine import codec, files, state_file
 from machine.state_file import StateFile
@@ -121,7 +120,7 @@ def status_if_unchanged() -> str:
         if any(liveness.is_gone(each, idle.unit) for each in idle.relations):
             return ""
         root = DataRoot(pathlib.Path(place.root))
-        if root_access.describe_problem(root.path):
+        if disk_watch.describe_owner(root.path):
             return ""
         etcd = observe.observe_etcd(place)
         disk = root.inspect_disk()

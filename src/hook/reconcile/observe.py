@@ -24,7 +24,7 @@ from etcd.client.api import Client
 from etcd.datadir import inspection
 from etcd.faults import fault_reports
 from etcd.server import exit_reason, hold, service
-from hook.backups import fencing, initial_members
+from hook.backups import fencing
 from hook.certificates import clock_skew, trust_state
 from hook.context import configurator, local_state, repair_log, stamp_copy
 from hook.lifecycle.installed_releases import observe_releases
@@ -176,11 +176,7 @@ def _initial_members_started(node: Node, disk: Disk) -> bool:
     No member is contacted until this unit has started its own restored data.
     """
     record = node.peers.generation()
-    return (
-        record is not None
-        and record.token not in disk.prepared
-        and initial_members.all_started(node)
-    )
+    return record is not None and record.token not in disk.prepared and fencing.all_started(node)
 
 
 def _old_members_still_serving(

@@ -6,7 +6,7 @@ import contextlib
 import json
 from typing import TYPE_CHECKING
 
-from keeper.backups.handover import SuccessorWatch
+from keeper.backups.election import SuccessorWatch
 from machine import processes
 
 if TYPE_CHECKING:

@@ -9,6 +9,8 @@ Nothing may be written to a cluster that is being taken over, so there is no ele
 from __future__ import annotations
 
 import contextlib
+import logging
+import threading
 from typing import TYPE_CHECKING
 
 import background
@@ -22,7 +24,6 @@ from etcd.client.api import Client
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-
 KEY = election.KEEPER_KEY
 TTL = 15  # seconds after which a dead unit loses the election key
 # The unit whose member is the etcd leader campaigns only after the election key has been vacant
@@ -32,6 +33,10 @@ _LEADER_DELAY = 4 * TTL
 # unit can take over the backups.
 _LEADER_TERM = 3600.0
 _RECONNECT = 3600.0  # seconds between reconnections, which reload the certificates
+log = logging.getLogger("etcd-keeper")
+_WATCH_INTERVAL = 1.0  # seconds between checks of the election
+HANDOVER_DELAY = 3.0
+"""Seconds that a newly elected unit gives its predecessor to notice, and to finish."""
 
 
 def _fallback_order(voters: Sequence[Member], leader: int) -> list[Member]:
@@ -199,3 +204,41 @@ class BackupElection:
         if self._election and not self._takeover_of:
             with contextlib.suppress(errors.EtcdError):  # the scheduler's next poll reports it
                 self._election.campaign()
+
+
+class SuccessorWatch:
+    """Calls `stop` from a background task when another unit is elected, or the task fails.
+
+    This ends the unit's archiving. The scheduler cannot do that itself: it may be paused, waiting
+    after an error, or in a backup that takes hours. A vacant election key ends nothing. Until
+    there is a successor, only this archiver can keep the archive free of gaps, for example by
+    spooling changes while the remote is down.
+
+    Attributes:
+        fired: `stop` has been called.
+    """
+
+    def __init__(self, config: keeper_files.Config, stop: Callable[[], object]) -> None:
+        self._config = config
+        self._stop = stop
+        self._closed = threading.Event()
+        self.fired = False
+        if any(url != config.local for url in config.endpoints):
+            background.Task("archive-handover").start(self._watch, lambda _: self._fire())
+
+    def close(self) -> None:
+        """End the watch, without waiting for a request that is in progress."""
+        self._closed.set()
+
+    def _watch(self) -> None:
+        with worker.cluster_from_config(self._config).client() as client:
+            while not self.fired and not self._closed.wait(_WATCH_INTERVAL):
+                # While no member responds, the archiver receives no changes either.
+                with contextlib.suppress(errors.EtcdError):
+                    if is_other_elected(client, self._config):
+                        log.info("Stopping the archiver, because another unit is elected")
+                        self._fire()
+
+    def _fire(self) -> None:
+        self.fired = True
+        self._stop()

@@ -25,12 +25,13 @@ from backup.pitr import auth_history, journal
 from backup.remote.error_map import RemoteError
 from etcd.changelog import auth
 from etcd.client.api import Client
+from keeper import disk_watch
 from keeper.archiver.start import Base
-from keeper.backups import changes, handover, policy, root_access, shared_checks, verifier
+from keeper.backups import changes, policy, shared_checks, verifier
 from keeper.backups import status as statuses
 from keeper.backups.archiver_supervisor import ArchiverSupervisor
 from keeper.backups.copy_policy import CopyJob
-from keeper.backups.election import BackupElection
+from keeper.backups.election import HANDOVER_DELAY, BackupElection
 from keeper.backups.folder import BackupFolder
 from keeper.backups.policy import POLL_INTERVAL, ArchiveSummary, BackupView, Poll, Step, Timers
 from keeper.backups.replicator import Replicator
@@ -87,7 +88,7 @@ class BackupScheduler:
         self._replicator = Replicator(cache.with_name("copies"), host)
         self._verifier = Verifier(journal.FILE.beside(status).path, host)
         self._first_data = changes.FirstData()
-        self._root_watch = root_access.RootWatch(trigger_hook)
+        self._root_watch = disk_watch.RootWatch(trigger_hook)
 
         self._config: keeper_files.Config | None = None
         self._folder: BackupFolder | None = None
@@ -203,7 +204,7 @@ class BackupScheduler:
                 self._read_folder(folder, client)
             elected, blocked = self._election.run_election(voters, here, self._clock.time())
             if joining and elected:
-                self._clock.sleep(handover.DELAY)
+                self._clock.sleep(HANDOVER_DELAY)
         else:
             self._election.resign()
         self._set_timers(

@@ -21,7 +21,7 @@ from etcd.server import temporary
 from hook.standby import export as exports
 from hook.standby import publishing
 from keeper.standby import tasks
-from keeper.standby.publisher import UpdatePublisher
+from keeper.standby.primary import UpdatePublisher
 from support import keeper_config, standby_app, state_files
 from support.any_record import replace
 from tls.ca import CA, Usage

@@ -26,7 +26,7 @@ from etcd.datadir.stamp import STAMP_FILE, Stamp
 from etcd.offline import snapshot
 from keeper.standby import primary as primary_link
 from keeper.standby import tasks
-from keeper.standby.publisher import UpdatePublisher
+from keeper.standby.primary import UpdatePublisher
 from support import fake_unit, keeper_config
 from support.any_record import replace
 

@@ -6,7 +6,7 @@ import math
 
 import pytest
 
-from backup import exposure
+from backup import archiver_status
 from backup.archiver_status import ArchiverStatus
 from support import keeper_config
 
@@ -34,4 +34,6 @@ BEHIND = {"at": NOW - 1, "head": 100, "stored": 95}
 )
 def test_only_restorable_writes_count_as_safe(keeper, archiver, listed, seconds):
     status = keeper_config.healthy_status(NOW, **keeper)
-    assert exposure.seconds_at_risk(status, ArchiverStatus(**archiver), NOW, listed) == seconds
+    assert (
+        archiver_status.seconds_at_risk(status, ArchiverStatus(**archiver), NOW, listed) == seconds
+    )

@@ -20,8 +20,7 @@ from backup.standby.tracker import SegmentTracker
 from cluster.model.role_record import Order, Promotion, RoleRecord
 from keeper.archiver.recorder import RecordingUploader
 from keeper.backups.retention import ArchivePruner
-from keeper.standby.primary import PrimaryLink
-from keeper.standby.publisher import UpdatePublisher
+from keeper.standby.primary import PrimaryLink, UpdatePublisher
 from support import keeper_config, memory_store
 from support.any_record import replace
 from support.memory_store import DAY

@@ -10,7 +10,7 @@ import pytest
 
 from backup import keeper_files, worker
 from hook.backups.manager import record_auth
-from keeper import auth_watch
+from keeper import monitor
 from support import fake_unit, keeper_config
 
 
@@ -35,7 +35,7 @@ def leader(tmp_path, monkeypatch):
     keeper_files.INPUTS.write(keeper_config.inputs(keeper_config.build(is_leader=True)))
     seen = types.SimpleNamespace(etcd=types.SimpleNamespace(members=()))
     node = fake_unit.create(tmp_path, fake_unit.Peers(leader=True), online=etcd, seen=seen)
-    watch = auth_watch.AuthWatch(lambda: record_auth(node))
+    watch = monitor.AuthWatch(lambda: record_auth(node))
     return types.SimpleNamespace(etcd=etcd, node=node, watch=watch)
 
 

@@ -10,7 +10,7 @@ from backup import keeper_files
 from etcd.faults import crashes
 from etcd.faults.crashes import Crash, JournalLine
 from etcd.server import service
-from keeper import crash_watch
+from keeper import monitor
 
 NAME = "etcd.service - etcd, the cluster's key-value store"
 STARTING, STARTED, STOPPING = (f"{verb} {NAME}" for verb in ("Starting", "Started", "Stopping"))
@@ -93,7 +93,7 @@ def test_watch_reads_the_journal_only_after_a_restart(tmp_path, monkeypatch):
     monkeypatch.setattr(
         crashes, "find", lambda since: reads.append(1) or [c for c in journal if c.at > since]
     )
-    watch = crash_watch.CrashWatch(lambda: hooks.append(1))
+    watch = monitor.CrashWatch(lambda: hooks.append(1))
     watch.poll(keeper_files.INPUTS.read())
     journal.append(Crash(now, "why"))
     service.STARTED.touch()
@@ -101,9 +101,9 @@ def test_watch_reads_the_journal_only_after_a_restart(tmp_path, monkeypatch):
     watch.poll(keeper_files.INPUTS.read())
     assert (len(reads), len(hooks)) == (2, 1)
 
-    crash_watch.CrashWatch(lambda: hooks.append(1)).poll(keeper_files.INPUTS.read())
+    monitor.CrashWatch(lambda: hooks.append(1)).poll(keeper_files.INPUTS.read())
     journal.clear()  # A reboot may erase the journal.
-    crash_watch.CrashWatch(lambda: hooks.append(1)).poll(keeper_files.INPUTS.read())
+    monitor.CrashWatch(lambda: hooks.append(1)).poll(keeper_files.INPUTS.read())
     assert crashes.FILE.read() == (Crash(now, "why"),)
 
     monkeypatch.setattr(time, "time", lambda: now + crashes.PERIOD + 1)

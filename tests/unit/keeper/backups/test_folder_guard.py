@@ -9,7 +9,7 @@ import types
 
 import pytest
 
-from backup import exposure, keeper_files, worker
+from backup import archiver_status, keeper_files, worker
 from backup.archiver_status import ArchiverStatus
 from backup.catalog.repository import Catalog
 from backup.catalog.signing import Keys
@@ -39,7 +39,9 @@ def unit(tmp_path, monkeypatch) -> Owner:
 def assert_claims_no_protection(unit: Owner, cause: str) -> None:
     status = unit.keeper.status
     assert status.mismatch == cause and "`juju " in status.problem_message(unit.now)
-    assert exposure.seconds_at_risk(status, ArchiverStatus(at=unit.now), unit.now) == math.inf
+    assert (
+        archiver_status.seconds_at_risk(status, ArchiverStatus(at=unit.now), unit.now) == math.inf
+    )
     assert not status.covered_at(unit.now) and not status.verified_at
 
 
