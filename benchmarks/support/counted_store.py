@@ -46,7 +46,9 @@ class Store(http.server.ThreadingHTTPServer):
         self.remote = rclone.Remote(settings.from_s3(s3))
 
     def list_page(self, query: dict[str, str]) -> bytes:
-        """Return the response to ListObjects."""
+        """Return the response to ListObjects or ListMultipartUploads."""
+        if "uploads" in query:
+            return b"<Result><IsTruncated>false</IsTruncated></Result>"
         prefix, after = query.get("prefix", ""), query.get("marker", "")
         keys = [key for key in self.objects if key.startswith(prefix)]
         if query.get("delimiter"):
@@ -80,7 +82,8 @@ class _Handler(http.server.BaseHTTPRequestHandler):
         kind, status, body, at = self.command if key else "LIST", "200 OK", b"", time.time()
         with store.lock:
             if kind == "LIST":
-                body = store.list_page(dict(urllib.parse.parse_qsl(url.query)))
+                query = urllib.parse.parse_qsl(url.query, keep_blank_values=True)
+                body = store.list_page(dict(query))
             elif kind == "PUT":
                 store.objects[key] = sent, at
             elif kind == "DELETE":
