@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 import collections
+import contextlib
 import functools
 import itertools
 import os
 import statistics
 from typing import TYPE_CHECKING, TypeVar
 
-from cluster_under_test import ETCDCTL
+from cluster_under_test import ETCDCTL, eventually
 
+from backup import keeper_status
 from benchmarks import add_unit, restore_time
 from benchmarks.support import (
+    deployment,
     figures,
     kubernetes_data,
     manual_backup,
@@ -28,7 +31,7 @@ from etcd.client import metrics
 from etcd.client.api import Client
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Generator, Iterator
 
     from benchmarks.support.shared_cluster import SharedCluster
 
@@ -39,6 +42,7 @@ _READ_LIMIT = 2
 _WRITE_RATE = 20  # writes per second during a backup
 _LATENCY = "Write latency (p99) during a scheduled backup"
 _READS = "Whole reads of a member for a verified backup"
+_VERIFIED_BACKUP = "Backup and verification together"
 _UNITS = {
     _READS: "reads",
     _LATENCY: "ms",
@@ -53,10 +57,11 @@ _AGAINST = {
 }
 _GOALS = {
     figures.BACKUP: 1.0,
-    figures.VERIFICATION: 1.5,
+    _VERIFIED_BACKUP: 1.0,
     _READS: 1.0,
     _LATENCY: 1.0,
     figures.FILE_RESTORE: 1.3,
+    figures.DOWNTIME: 1.3,
     figures.USAGE: 2.0,
     figures.USAGE_SINCE: 2.0,
     figures.REVERT: 1.0,
@@ -177,23 +182,52 @@ def _measure_reads(shared: SharedCluster, runs: _Runs) -> None:
 def _measure_backups(shared: SharedCluster, runs: _Runs) -> None:
     """Take and verify backups on one unit, alternately by hand and with the charm."""
     cluster, unit = shared.cluster, shared.cluster.leader()
+    with _schedule_without_keepers(shared):
+        for _ in range(_RUNS):
+            seconds, p99 = _under_load(
+                shared, lambda: manual_backup.take(cluster, unit, compress=True)
+            )
+            runs.add_baseline(figures.BACKUP, seconds)
+            runs.add_baseline(_LATENCY, p99)
+            before = _count_snapshots(shared)
+            (backup_id, cost), _ = _under_load(shared, shared.create_backup)
+            runs.add_cost(figures.BACKUP, cost)
+            verifying, by_hand = _measure_verification(shared, runs, backup_id)
+            runs.add(_VERIFIED_BACKUP, cost.seconds + verifying)
+            runs.add_baseline(_VERIFIED_BACKUP, seconds + by_hand)
+            runs.add(_READS, _count_snapshots(shared) - before)
+            runs.add_baseline(_READS, _READ_LIMIT)
+
+
+@contextlib.contextmanager
+def _schedule_without_keepers(shared: SharedCluster) -> Generator[None]:
+    """Turn scheduled backups on, as they are by default, but stop the keepers.
+
+    `create-backup` then leaves its comparison to a verification. Without keepers, that is the
+    verification which is timed.
+    """
+    cluster = shared.cluster
+    is_on = f"grep -owE 'holder|candidate' {keeper_status.FILE.path} || true"
+    cluster.juju.config(cluster.app, {"backup-interval": "1h"})
+    eventually(lambda: cluster.shell(cluster.leader(), is_on), deployment.TIMEOUT)
+    shared.await_healthy()
+    cluster.everywhere("systemctl stop etcd-keeper 'etcd-wake-*.timer' etcd-wake.path")
+    yield
+    cluster.juju.config(cluster.app, {"backup-interval": "0"})
+    shared.await_healthy()
+    cluster.everywhere("systemctl start etcd-keeper etcd-wake.path")
+
+
+def _measure_scheduled_backups(shared: SharedCluster, runs: _Runs) -> None:
+    """Run this after `_measure_backups`, which measures the baseline."""
+    if runs.keys != KEYS[-1]:  # A small backup by hand is too short for a percentile.
+        return
+    cluster, unit = shared.cluster, shared.cluster.leader()
     for _ in range(_RUNS):
-        seconds, p99 = _under_load(
-            shared, lambda: manual_backup.take(cluster, unit, compress=True)
-        )
-        runs.add_baseline(figures.BACKUP, seconds)
-        runs.add_baseline(_LATENCY, p99)
-        before = _count_snapshots(shared)
-        (backup_id, cost), _ = _under_load(shared, shared.create_backup)
-        runs.add_cost(figures.BACKUP, cost)
-        _measure_verification(shared, runs, backup_id)
-        runs.add(_READS, _count_snapshots(shared) - before)
-        runs.add_baseline(_READS, _READ_LIMIT)
-        if runs.keys == KEYS[-1]:  # A small backup by hand is too short for a percentile.
-            with PeakMemory(scheduled_backup.FILE.encode()) as peak:
-                seconds, p99 = _under_load(shared, lambda: scheduled_backup.take(cluster, unit))
-            runs.add_cost(figures.SCHEDULED_BACKUP, Cost(seconds, peak.mib))
-            runs.add(_LATENCY, p99)
+        with PeakMemory(scheduled_backup.FILE.encode()) as peak:
+            seconds, p99 = _under_load(shared, lambda: scheduled_backup.take(cluster, unit))
+        runs.add_cost(figures.SCHEDULED_BACKUP, Cost(seconds, peak.mib))
+        runs.add(_LATENCY, p99)
 
 
 def _count_snapshots(shared: SharedCluster) -> float:
@@ -203,7 +237,10 @@ def _count_snapshots(shared: SharedCluster) -> float:
         return sum(metrics.total(client.metrics(url), *started) for url in client.endpoints)
 
 
-def _measure_verification(shared: SharedCluster, runs: _Runs, backup_id: str) -> None:
+def _measure_verification(
+    shared: SharedCluster, runs: _Runs, backup_id: str
+) -> tuple[float, float]:
+    """Return the seconds of a verification by the charm, and of one by hand."""
     os.sync()
     seconds = manual_backup.verify(shared.cluster, shared.cluster.leader())
     runs.add_baseline(figures.VERIFICATION, seconds)
@@ -211,6 +248,7 @@ def _measure_verification(shared: SharedCluster, runs: _Runs, backup_id: str) ->
     results, cost = shared.run_action("verify-backup", backup_id=backup_id)
     assert "not compared" not in str(results), results
     runs.add_cost(figures.VERIFICATION, cost)
+    return cost.seconds, seconds
 
 
 def _measure_verifications(shared: SharedCluster, runs: _Runs) -> None:
@@ -254,7 +292,13 @@ BENCHMARKS = (
         "many-keys",
         "eight operations on 50,000 and 500,000 small keys",
         functools.partial(
-            measure, KEYS, _measure_reads, _measure_backups, _measure_restores, _measure_joins
+            measure,
+            KEYS,
+            _measure_reads,
+            _measure_backups,
+            _measure_scheduled_backups,
+            _measure_restores,
+            _measure_joins,
         ),
     ),
     Benchmark(
@@ -265,8 +309,8 @@ BENCHMARKS = (
     ),
     Benchmark(
         "backup-restore",
-        "only the backups, verifications and restores of many-keys, on 500,000 keys",
-        functools.partial(measure, KEYS[-1:], _measure_backups, _measure_restores),
+        "only the on-demand backups, verifications and restores of many-keys",
+        functools.partial(measure, KEYS, _measure_backups, _measure_restores),
         partial=True,
     ),
     Benchmark(

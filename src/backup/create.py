@@ -2,10 +2,14 @@
 
 The snapshot is written to the local disk first. etcd cannot reuse database pages while it streams
 a snapshot, so a slow remote must not prolong the stream.
+
+An on-demand backup overlaps its passes over the data. The snapshot is hashed and compressed while
+it arrives, and the compressed file is checked while it is uploaded.
 """
 
 from __future__ import annotations
 
+import concurrent.futures
 import contextlib
 import fcntl
 import functools
@@ -26,6 +30,7 @@ import progress
 from backup import source, verify, worker
 from backup.catalog import compression
 from backup.catalog import manifest as backup_manifest
+from backup.catalog.compression import Compressor
 from backup.catalog.manifest import Manifest
 from backup.catalog.repository import Catalog
 from backup.comparison import BackupComparison
@@ -34,7 +39,7 @@ from cluster.model.view import Member
 from etcd.changelog import auth, last_write
 from etcd.client import responses, snapshot_pace
 from etcd.client.api import Client
-from etcd.client.responses import LastWrite
+from etcd.client.responses import EndpointStatus
 from etcd.datadir import inspection
 from etcd.datadir.stamp import Stamp
 from etcd.offline import snapshot as etcd_snapshot
@@ -55,6 +60,7 @@ Only root can write to its directory, so no other user can hold the lock or redi
 _TRIES = 5  # maximum number of snapshots to take while a follower lags behind the leader
 _CANCELLATIONS = 2  # snapshots of one backup that may give way to a member that is short of room
 _COMPACTION_WAIT = 120.0  # seconds
+_CHECK_INTERVAL = 0.002  # seconds; zstd empties its pipe in twice this time
 _PREFIX = "etcd-backup-"
 _DATABASE = "member/snap/db"
 
@@ -137,11 +143,12 @@ def create_backup(
     workdir: pathlib.Path,
     origin: Origin,
     pace: float = 0.0,
-    say: Callable[[str], None] | None = None,
+    say: Callable[[str], None] = lambda _: None,
     lock: pathlib.Path = LOCK,
     lock_timeout: float = 600.0,
     compact: bool = False,
     comparison_wait: float = math.inf,
+    comparison_delay: float = 0.0,
     on_demand: bool = False,
 ) -> Manifest:
     """Take a snapshot of one member, compress it if that saves space, and upload it.
@@ -150,42 +157,76 @@ def create_backup(
 
     Args:
         client: a client of the cluster.
-        cluster: the endpoints and certificates for the child process that takes the snapshot.
+        cluster: the endpoints and certificates for child processes.
         catalog: the destination.
         workdir: a directory on a disk with room for the snapshot. No files are left in it.
         origin: the unit that takes the backup.
-        pace: as for `worker.snapshot`.
+        pace: as for `worker.snapshot`. With 0, this process reads any member at full speed.
         say: called with a message about the comparison, or about a step that was left out.
         lock: the file for `member_lock`.
         lock_timeout: seconds to wait for a defragmentation to finish.
         compact: omit the database's free pages.
         comparison_wait: the most seconds to wait for the comparison after the upload. With 0,
             nothing is compared.
+        comparison_delay: seconds after which the comparison starts. A backup that is stored
+            sooner is left for its verification to compare.
         on_demand: see `Manifest`.
 
     Raises:
         errors.EtcdError: the snapshot failed.
         RemoteError: the upload failed. No incomplete backup is listed.
     """
-    comparison = BackupComparison(pace, comparison_wait, say)
+    comparison = BackupComparison(pace, comparison_wait, say, comparison_delay)
+    compressor: Compressor | None = None
+
+    def begin(members: worker.Cluster, arriving: pathlib.Path, status: EndpointStatus) -> None:
+        nonlocal compressor
+        comparison.start(members, arriving.parent, status.member_id)
+        if compressor:  # It has a snapshot that was discarded.
+            compressor.close()
+        compressor = None
+        if not (pace or compact or files.space_problem(workdir, 2 * status.db_size)):
+            compressor = stack.enter_context(contextlib.closing(Compressor(arriving)))
+
+    def feed() -> None:
+        if compressor:
+            compressor.feed()
+
     staged = stage_snapshot(
-        client, cluster, workdir, origin, pace, lambda: None, lock, lock_timeout, comparison.start
+        client, cluster, workdir, origin, pace, feed, lock, lock_timeout, begin
     )
-    with contextlib.closing(comparison), staged as (manifest, path):
-        no_room = files.space_problem(workdir, manifest.size)
-        if no_room and say:
+    with contextlib.ExitStack() as stack, contextlib.closing(comparison), staged as (taken, path):
+        manifest = structs.replace(taken, on_demand=on_demand)
+        no_room = not compressor and files.space_problem(workdir, manifest.size)
+        if no_room:
             say(f"The backup is not compressed or compacted, because {no_room}")
-        if compact and not no_room:
+        elif compact:
             manifest = structs.replace(manifest, full_size=manifest.size)
             manifest, path = _without_free_pages(manifest, path, say)
         comparison.provide(path)
-        if not no_room and (method := compression.choose(path)):
-            manifest, path = compress_snapshot(manifest, path, method)
-        manifest = structs.replace(manifest, on_demand=on_demand)
-        with progress.phase("Uploading the backup", manifest.stored_size) as phase:
-            return catalog.publish(
-                manifest, path, lambda done, _: phase.update(done), comparison.finish
-            )
+        if not no_room:
+            manifest, path = _compress(manifest, path, compressor or Compressor(path))
+        return _upload(catalog, manifest, path, comparison.finish)
+
+
+def _upload(
+    catalog: Catalog,
+    manifest: Manifest,
+    path: pathlib.Path,
+    complete: Callable[[Manifest], Manifest] = lambda manifest: manifest,
+) -> Manifest:
+    """Run `Catalog.publish`. No manifest is stored unless a compressed file passes its check."""
+    with (
+        concurrent.futures.ThreadPoolExecutor(1) as pool,
+        progress.phase("Uploading the backup", manifest.stored_size) as phase,
+    ):
+        checked = pool.submit(_check_compression, manifest, path)
+
+        def finish(uploaded: Manifest) -> Manifest:
+            checked.result()
+            return complete(uploaded)
+
+        return catalog.publish(manifest, path, lambda done, _: phase.update(done), finish)
 
 
 @contextlib.contextmanager
@@ -198,13 +239,13 @@ def stage_snapshot(
     check: Callable[[], None],
     lock: pathlib.Path,
     lock_timeout: float,
-    begun: Callable[[worker.Cluster, pathlib.Path], None] = lambda _cluster, _folder: None,
+    begun: Callable[[worker.Cluster, pathlib.Path, EndpointStatus], None] | None = None,
 ) -> Generator[tuple[Manifest, pathlib.Path]]:
     """Yield the manifest and the file of a new snapshot, in a temporary directory.
 
     `check` is called regularly while it is read, and may raise to cancel the snapshot. `begun`
-    is called with the cluster and the directory whenever a member has begun to send. For the other
-    arguments, see `create_backup`.
+    is called whenever a member has begun to send. It gets the cluster with that member as `local`,
+    the growing file, and the member's status. For the other arguments, see `create_backup`.
     """
     taken_at = time.time()
     with work_directory(workdir) as folder, contextlib.ExitStack() as stack:
@@ -219,25 +260,38 @@ def stage_snapshot(
         # Leave a second margin for etcd's writes, unless the database is small.
         _check_space(workdir, status.db_size + min(status.db_size, files.SPACE_MARGIN))
 
-        def watch_disk(_done: int) -> None:
-            check()
-            _check_space(workdir, 0)  # etcd may have used the space meanwhile.
+        sender = structs.replace(cluster, local=status.endpoint)
 
         def take(must_finish: bool) -> responses.Download:
-            path = folder / "snapshot.db"
-            announce = functools.partial(begun, cluster, folder)
-            with progress.file_phase("Reading the database", f"{path}.part", status.db_size):
-                return worker.snapshot(cluster, path, watch_disk, pace, announce, must_finish)
+            path, arriving = folder / "snapshot.db", folder / "snapshot.db.part"
+            announce = functools.cache(lambda: begun and begun(sender, arriving, status))
+            checked_at = 0.0
+
+            def watch(done: int) -> None:
+                nonlocal checked_at
+                if done:
+                    announce()
+                if time.monotonic() - checked_at >= _CHECK_INTERVAL:
+                    check()
+                    _check_space(workdir, 0)  # etcd may have used the space meanwhile.
+                    checked_at = time.monotonic()
+
+            with progress.file_phase("Reading the database", arriving, status.db_size):
+                if pace:
+                    return worker.snapshot(sender, path, watch, pace, must_finish)
+                return client.snapshot(
+                    path, sender.local, progress=watch, durable=False, unlimited=True
+                )
 
         with snapshot_lock(lock_timeout, lock):
-            snapshot, facts = _snapshot(client, take)
+            snapshot = _snapshot(client, take)
         if client.status(cluster.local if pace else None).cluster_id != status.cluster_id:
             raise errors.UnreachableError(
                 "no backup was taken: a restore or a recovery replaced the cluster meanwhile"
             )
         names = (member.name for member in members)
         manifest = _build_manifest(
-            snapshot, facts, origin, stamp, status.cluster_id, status.version, names, taken_at
+            snapshot, origin, stamp, status.cluster_id, status.version, names, taken_at
         )
         yield manifest, snapshot.path
 
@@ -279,18 +333,14 @@ def back_up_stopped(
         with bbolt.File(path) as file:
             names = [json.loads(each).get("name", "") for each in file.rows(b"members").values()]
         version = versions.dotted(service.version())
-        manifest = _build_manifest(
-            snapshot, _read_facts(path), origin, stamp, cluster_id, version, names, taken_at
-        )
-        has_room = not files.space_problem(workdir, manifest.size)
-        if has_room and (method := compression.choose(path)):
-            manifest, path = compress_snapshot(manifest, path, method)
-        return catalog.publish(manifest, path)
+        manifest = _build_manifest(snapshot, origin, stamp, cluster_id, version, names, taken_at)
+        if not files.space_problem(workdir, manifest.size):
+            manifest, path = _compress(manifest, path, Compressor(path))
+        return _upload(catalog, manifest, path)
 
 
 def _build_manifest(
     snapshot: responses.Download,
-    facts: _Facts,
     origin: Origin,
     stamp: Stamp,
     cluster_id: int,
@@ -298,34 +348,37 @@ def _build_manifest(
     members: Iterable[str],
     taken_at: float,
 ) -> Manifest:
-    name = backup_manifest.new_id(taken_at, stamp.generation, facts.revision)
-    return Manifest(
-        id=name,
-        file=name + backup_manifest.SUFFIXES[""],
-        cluster_id=cluster_id,
-        generation=stamp.generation,
-        token=stamp.token,
-        revision=facts.revision,
-        raft_index=facts.applied_index,
-        etcd_version=etcd_version,
-        storage_version=facts.storage_version,
-        size=snapshot.size,
-        sha256=snapshot.sha256,
-        stored_size=snapshot.size,
-        stored_sha256=snapshot.sha256,
-        compression="",
-        keys=0,
-        # etcd allows any member name, but unprintable characters make a manifest invalid.
-        members=tuple(untrusted.printable(member, 256) for member in members),
-        taken_by=origin.unit,
-        taken_at=taken_at,
-        duration=0.0,
-        extra_state=facts.extra_state,
-        highest_revision=max(origin.highest_revision, facts.revision),
-        compacted=facts.compacted,
-        auth_revision=facts.auth_revision,
-        last_write=facts.last_write,
-    )
+    with etcd_snapshot.open_database(snapshot.path) as file:
+        revision = bbolt.revision(file)
+        version = file.get(file.bucket(b"meta"), b"storageVersion") or b""
+        name = backup_manifest.new_id(taken_at, stamp.generation, revision)
+        return Manifest(
+            id=name,
+            file=name + backup_manifest.SUFFIXES[""],
+            cluster_id=cluster_id,
+            generation=stamp.generation,
+            token=stamp.token,
+            revision=revision,
+            raft_index=bbolt.applied_index(file),
+            etcd_version=etcd_version,
+            storage_version=version.decode(errors="replace"),
+            size=snapshot.size,
+            sha256=snapshot.sha256,
+            stored_size=snapshot.size,
+            stored_sha256=snapshot.sha256,
+            compression="",
+            keys=0,
+            # etcd allows any member name, but unprintable characters make a manifest invalid.
+            members=tuple(untrusted.printable(member, 256) for member in members),
+            taken_by=origin.unit,
+            taken_at=taken_at,
+            duration=0.0,
+            extra_state=etcd_snapshot.read_extra_state(file),
+            highest_revision=max(origin.highest_revision, revision),
+            compacted=bbolt.compacted_revision(file),
+            auth_revision=bbolt.auth_revision(file),
+            last_write=last_write.read_snapshot(file),
+        )
 
 
 def _check_space(workdir: pathlib.Path, size: int) -> None:
@@ -333,25 +386,37 @@ def _check_space(workdir: pathlib.Path, size: int) -> None:
         raise errors.TargetError(f"no backup was taken: {problem}. Free some space")
 
 
-def compress_snapshot(
-    manifest: Manifest, path: pathlib.Path, method: str
-) -> tuple[Manifest, pathlib.Path]:
+def compress_snapshot(manifest: Manifest, path: pathlib.Path) -> tuple[Manifest, pathlib.Path]:
     """Replace a staged snapshot with a compressed copy. Return the new manifest and file.
 
     Raises:
         RemoteError: the copy cannot be written, or does not decompress to the snapshot.
     """
-    stored = path.with_name("packed")
-    found = compression.compress(path, stored, method, manifest.sha256)
+    manifest, path = _compress(manifest, path, Compressor(path, always=True))
+    _check_compression(manifest, path)
+    return manifest, path
+
+
+def _compress(
+    manifest: Manifest, path: pathlib.Path, compressor: Compressor
+) -> tuple[Manifest, pathlib.Path]:
+    """Replace a snapshot with its compressed copy, if that saves space. The copy is unchecked."""
+    if (found := compressor.finish()) is None:
+        return manifest, path
     path.unlink()
     manifest = structs.replace(
         manifest,
-        file=manifest.id + backup_manifest.SUFFIXES[method],
+        file=manifest.id + backup_manifest.SUFFIXES[compressor.method],
         stored_size=found.size,
         stored_sha256=found.sha256,
-        compression=method,
+        compression=compressor.method,
     )
-    return manifest, stored
+    return manifest, compressor.target
+
+
+def _check_compression(manifest: Manifest, path: pathlib.Path) -> None:
+    if manifest.compression:
+        compression.check(path, manifest.compression, manifest.size, manifest.sha256)
 
 
 @contextlib.contextmanager
@@ -401,26 +466,13 @@ def _directory_lock(folder: pathlib.Path, *, wait: bool = False) -> Generator[bo
         os.close(descriptor)
 
 
-class _Facts(msgspec.Struct, frozen=True):
-    revision: int
-    applied_index: int
-    storage_version: str
-    extra_state: str
-    compacted: int
-    auth_revision: int
-    last_write: LastWrite | None = None
-
-
-def _snapshot(
-    client: Client, take: Callable[[bool], responses.Download]
-) -> tuple[responses.Download, _Facts]:
+def _snapshot(client: Client, take: Callable[[bool], responses.Download]) -> responses.Download:
     """Take a snapshot that includes everything that was committed before this call."""
     committed = client.revision()
     for _ in range(_TRIES):
         download = _take_when_there_is_room(client, take)
-        facts = _read_facts(download.path)
-        if facts.revision >= committed:
-            return download, facts
+        if etcd_snapshot.revision(download.path) >= committed:
+            return download
         time.sleep(1.0)
     raise errors.UnreachableError(
         "no backup was taken: the member that provides the snapshot has not caught up with the "
@@ -455,7 +507,7 @@ def _await_compaction(client: Client) -> None:
 
 
 def _without_free_pages(
-    manifest: Manifest, path: pathlib.Path, say: Callable[[str], None] | None
+    manifest: Manifest, path: pathlib.Path, say: Callable[[str], None]
 ) -> tuple[Manifest, pathlib.Path]:
     """Return the manifest and the file of a copy of the snapshot without free pages.
 
@@ -470,30 +522,10 @@ def _without_free_pages(
             )
     except (FormatError, errors.EtcdError) as error:
         live.unlink(missing_ok=True)
-        if say:
-            say(
-                f"Could not remove the database's free pages, so the backup includes them: {error}"
-            )
+        say(f"Could not remove the database's free pages, so the backup includes them: {error}")
         return manifest, path
     path.unlink()
     manifest = structs.replace(
         manifest, size=size, sha256=sha256, stored_size=size, stored_sha256=sha256
     )
     return manifest, live
-
-
-def _read_facts(path: pathlib.Path) -> _Facts:
-    try:
-        with bbolt.File(path) as file:
-            version = file.get(file.bucket(b"meta"), b"storageVersion") or b""
-            return _Facts(
-                bbolt.revision(file),
-                bbolt.applied_index(file),
-                version.decode(errors="replace"),
-                etcd_snapshot.read_extra_state(file),
-                bbolt.compacted_revision(file),
-                bbolt.auth_revision(file),
-                last_write.read_snapshot(file),
-            )
-    except (OSError, ValueError) as error:
-        raise errors.BadHashError(f"cannot read the new snapshot: {error}") from error

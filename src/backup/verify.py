@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import concurrent.futures
 import contextlib
+import functools
 import os
 import secrets
 import shutil
@@ -71,6 +72,7 @@ class Verification(msgspec.Struct, frozen=True):
         compacted: the compact revision that the hash was computed with.
         matched: whether the hash equals the cluster's. None if they could not be compared: the
             manifest has no hash, and the cluster can no longer provide it or did not respond.
+            False if it differs from a member's, and no majority shows which is right.
         seconds: how long the verification took.
         memory: the peak bytes that the temporary etcd allocated.
     """
@@ -86,16 +88,27 @@ class Verification(msgspec.Struct, frozen=True):
     def record(self, manifest: Manifest, at: float) -> Manifest:
         """Return the backup's manifest with this result, which is from the Unix time `at`.
 
+        If the members turn out to disagree, the manifest becomes disputed instead of verified.
+
         Raises:
             InconclusiveError: the backup may be from a damaged member, and was only restored.
         """
         if manifest.is_disputed and not self.matched:
-            raise InconclusiveError(
-                f"backup {manifest.id} can be restored, but the members held different data when "
-                "it was taken, and no majority can be compared with it now"
-            )
+            raise dispute_error(manifest)
+        if self.matched is False:
+            return structs.replace(manifest, differing_members=(f"{manifest.source_member:x}",))
+        recorded = manifest.cluster_hash
+        if manifest.source_member and not recorded:
+            if self.matched:  # A later verification needs no member, even after a compaction.
+                recorded = responses.HashKV(self.hash, self.compacted, self.revision)
+            elif manifest.damage:
+                raise InconclusiveError(
+                    f"backup {manifest.id} can be restored, but stays marked as damaged, because "
+                    "the members can no longer be compared with it"
+                )
         return structs.replace(
             manifest,
+            cluster_hash=recorded,
             verified_at=float(int(at)),
             keys=self.keys,
             hash=self.hash,
@@ -116,29 +129,45 @@ class InconclusiveError(errors.EtcdError):
     """
 
 
+def dispute_error(manifest: Manifest) -> InconclusiveError:
+    """Return the error for a disputed backup that a verification could not clear."""
+    return InconclusiveError(
+        f"backup {manifest.id} can be restored, but the members held different data when it was "
+        "taken, and no majority can be compared with it now"
+    )
+
+
 def verify_backup(
     download: Callable[[], Fetched],
     directory: pathlib.Path,
     manifest: Manifest,
-    cluster: Callable[[int], responses.HashKV | None],
+    cluster: Callable[[int, int], responses.HashKV | None],
     limits: VerificationLimits | None = None,
 ) -> Verification:
     """Download a backup and verify it. See `verify_snapshot` for the arguments and errors.
 
-    `cluster` is called only if the members were not compared while the backup was taken. It runs
-    during the download, when the cluster is less likely to have compacted the backup's revision.
+    `cluster` is `worker.Cluster.majority_hash` for the backup's cluster. It is called only if the
+    members were not compared while the backup was taken. It runs during the download, when the
+    cluster is less likely to have compacted the backup's revision.
     """
+    source = manifest.source_member
     with concurrent.futures.ThreadPoolExecutor(1) as pool:
-        live = pool.submit(lambda: manifest.agreed_hash or cluster(manifest.revision))
+        ask = functools.partial(cluster, manifest.revision, source)
+        live = None if manifest.agreed_hash else pool.submit(ask)
         fetched = _download_twice(download)
-        return verify_snapshot(
-            fetched.path,
-            directory,
-            manifest,
-            lambda _: live.result(),
-            limits,
-            trailer_checked=fetched.trailer_checked,
-        )
+        path, checked = fetched.path, fetched.trailer_checked
+        found = verify_snapshot(path, directory, manifest, limits, trailer_checked=checked)
+        if live is None:
+            return found
+        try:
+            with progress.phase("Comparing the backup with the members"):
+                return compare_hash(path, found, live.result())
+        except VerificationError:
+            if not source:
+                raise
+    # The backup differs from another member. Only a majority can show which of them is right.
+    found = compare_hash(path, found, cluster(manifest.revision, 0))
+    return structs.replace(found, matched=bool(found.matched))
 
 
 def _download_twice(download: Callable[[], Fetched]) -> Fetched:
@@ -155,7 +184,6 @@ def verify_snapshot(
     path: pathlib.Path,
     directory: pathlib.Path,
     manifest: Manifest | None = None,
-    cluster: Callable[[int], responses.HashKV | None] | None = None,
     limits: VerificationLimits | None = None,
     *,
     trailer_checked: bool = False,
@@ -163,10 +191,9 @@ def verify_snapshot(
     """Restore a snapshot into a temporary etcd on loopback, and check its contents.
 
     The snapshot must be uncompressed. `directory` is created and removed, and its disk needs room
-    for two copies of the snapshot. `cluster` returns the cluster's hash at a revision. Without it,
-    the hash in the manifest is used, if there is one. By default, `limits` are derived from the
-    snapshot's size. The snapshot's trailing hash is checked, unless `trailer_checked` says that
-    the caller has done that.
+    for two copies of the snapshot. Its hash is compared with any that `manifest` has. By default,
+    `limits` are derived from the snapshot's size. The snapshot's trailing hash is checked, unless
+    `trailer_checked` says that the caller has done that.
 
     Raises:
         VerificationError: the snapshot cannot be restored, or holds the wrong data.
@@ -176,10 +203,7 @@ def verify_snapshot(
     """
     limits = limits or VerificationLimits.of(path.stat().st_size)
     started = time.monotonic()
-    with _temporary_etcd(path, directory, limits, started, trailer_checked) as (
-        client,
-        monitor,
-    ):
+    with _temporary_etcd(path, directory, limits, trailer_checked) as (client, monitor):
         # Read the revision from the file. The temporary etcd's revision may already be higher,
         # because it rises when restored leases expire.
         revision = snapshot.revision(path)
@@ -193,15 +217,14 @@ def verify_snapshot(
             served = served_revision(client, revision)
             found = client.hash_kv(client.endpoints[0], served, timeout=left)
             keys = client.count(served)
-            expected = cluster(revision) if cluster else manifest and manifest.agreed_hash
-            matched = _compare(path, revision, found, expected)
         # Poll the memory use once more, because a short verification may have been polled only
         # once, at its start.
         memory = monitor.check(force=True)
     seconds = time.monotonic() - started
-    return Verification(
-        revision, keys, found.hash, found.compact_revision, matched, seconds, memory
+    result = Verification(
+        revision, keys, found.hash, found.compact_revision, None, seconds, memory
     )
+    return compare_hash(path, result, manifest and manifest.agreed_hash)
 
 
 def is_damage(error: Exception) -> bool:
@@ -214,25 +237,25 @@ def is_damage(error: Exception) -> bool:
     return bad_file or isinstance(error, VerificationError)
 
 
-def _compare(
-    path: pathlib.Path, revision: int, found: responses.HashKV, live: responses.HashKV | None
-) -> bool | None:
-    """Return True if the backup's hash is the cluster's, or None if they cannot be compared.
+def compare_hash(
+    path: pathlib.Path, found: Verification, live: responses.HashKV | None
+) -> Verification:
+    """Return a snapshot's verification, as `matched` if it can be compared with the hash `live`.
 
     Raises:
         VerificationError: the hashes differ.
     """
-    if live is None or max(live.compact_revision, 1) < found.compact_revision:
-        return None
+    if live is None or max(live.compact_revision, 1) < found.compacted:
+        return found
     # If the cluster has compacted since, hash the backup again without that history.
     if live.hash != found.hash and not kv_hash.matches_hash(
-        path, revision, live.compact_revision, live.hash
+        path, found.revision, live.compact_revision, live.hash
     ):
         raise VerificationError(
-            f"{path.name} does not match the cluster's data: its hash at revision {revision} is "
-            f"{found.hash:08x}, but the cluster's hash is {live.hash:08x}"
+            f"{path.name} does not match the cluster's data: its hash at revision "
+            f"{found.revision} is {found.hash:08x}, but the cluster's hash is {live.hash:08x}"
         )
-    return True
+    return structs.replace(found, matched=True)
 
 
 @contextlib.contextmanager
@@ -245,7 +268,7 @@ def serve_snapshot(path: pathlib.Path, directory: pathlib.Path) -> Generator[Cli
         errors.EtcdError: the snapshot cannot be restored, or etcd does not start.
     """
     limits = VerificationLimits.of(path.stat().st_size)
-    with _temporary_etcd(path, directory, limits, time.monotonic()) as (client, _):
+    with _temporary_etcd(path, directory, limits) as (client, _):
         yield client
 
 
@@ -312,10 +335,10 @@ def _temporary_etcd(
     path: pathlib.Path,
     directory: pathlib.Path,
     limits: VerificationLimits,
-    started: float,
     trailer_checked: bool = False,
 ) -> Generator[tuple[Client, _LimitMonitor]]:
     """Run a one-member etcd from a snapshot. Yield a client of it, and its monitor."""
+    started = time.monotonic()
     remove_directory(directory)
     directory.mkdir(mode=0o700, parents=True)
     with contextlib.ExitStack() as stack:

@@ -3,29 +3,27 @@
 The keeper runs all the time on every unit, so it must stay small. A child can also be killed
 at any time.
 
-The child reads one JSON request from standard input. It writes JSON lines: first its progress, and
-last its result.
+The child is given a pickled function, and returns its result or its error in the same way. Both
+processes run the same code as the same user. During a refresh, a keeper of the earlier charm
+revision can start the new worker. If that fails, the work counts as inconclusive.
 """
 
 from __future__ import annotations
 
 import contextlib
 import functools
-import json
 import math
 import os
-import pathlib
+import pickle
+import subprocess
 import sys
 import time
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, TypeVar
 
 import msgspec
-from msgspec import structs
 
-import background
 import errors
 from backup import keeper_files, schedule, verify
-from backup.catalog.manifest import Manifest
 from backup.pitr import archive
 from backup.remote.error_map import RemoteError
 from backup.restore import fetch
@@ -34,26 +32,26 @@ from cluster.model.view import Member
 from etcd.changelog import kv_hash
 from etcd.client import responses, snapshot_pace
 from etcd.client.api import Client
-from etcd.faults import check_reports, consistency, copy_hashes
+from etcd.faults import consistency, copy_hashes
 from etcd.faults.consistency import MemberVerdict
-from machine import codec, processes
+from machine import processes
 from tls import pem_files
 
 if TYPE_CHECKING:
-    import subprocess
-    from collections.abc import Callable, Sequence
+    import pathlib
+    import threading
+    from collections.abc import Callable
 
-    Started = Callable[[subprocess.Popen[bytes]], object]
-    """Called with a new child process. Killing its process group stops all of its work."""
+    from backup.catalog.manifest import Manifest
+    from backup.pitr.recovery_points import RebuildPlan
 
 _SNAPSHOT_TIMEOUT = 3600.0  # seconds for the whole stream
 _MIN_DOWNLOAD_RATE = 1e5  # bytes per second; the slowest download that the timeouts allow for
 _GRACE = 60.0  # seconds that a child process may exceed its timeout before it is killed
-_NICE = 9  # added to the keeper's niceness for background verifications
-# The result key which marks an error after which the backup may still be good. It must not
-# change: during a refresh, a keeper of the earlier charm revision can start the new worker.
-_INCONCLUSIVE = "hindered"
-_VERDICT = codec.Codec(MemberVerdict, check_reports.FORMS)
+_POLL_INTERVAL = 0.2  # seconds
+_NICE = 9  # added to the keeper's niceness, unless a backup may be waiting for the work
+_FETCHED, _RESTORED = "proof-fetched", "proof"  # folders in the keeper's work directory
+_T = TypeVar("_T")
 
 
 class Cluster(msgspec.Struct, frozen=True):
@@ -70,14 +68,22 @@ class Cluster(msgspec.Struct, frozen=True):
         """Return a new client."""
         return Client(self.endpoints, self.tls)
 
-    def majority_hash(self, cluster_id: int, revision: int) -> responses.HashKV | None:
+    def majority_hash(
+        self, cluster_id: int, revision: int, source: int = 0, *, unlimited: bool = False
+    ) -> responses.HashKV | None:
         """Return the hash that most members have at a revision of the cluster `cluster_id`.
 
         Return None if they belong to another cluster, have compacted since, or do not respond.
+        For `source` and `unlimited`, see `consistency.hash_witnesses`.
         """
         with contextlib.suppress(errors.EtcdError), self.client() as client:
-            if client.status(self.local).cluster_id == cluster_id:
-                return consistency.check_member(client, self.local, revision).hash
+            if client.status(self.local).cluster_id != cluster_id:
+                return None
+            if source and (
+                found := consistency.hash_witnesses(client, source, revision, unlimited=unlimited)
+            ):
+                return found
+            return consistency.check_member(client, self.local, revision).hash
         return None
 
 
@@ -90,35 +96,40 @@ def cluster_from_config(config: keeper_files.Config) -> Cluster:
 def snapshot(
     cluster: Cluster,
     path: pathlib.Path,
-    progress: Callable[[int], None] | None = None,
-    pace: float = 0.0,
-    begun: Callable[[], None] = lambda: None,
+    progress: Callable[[int], None],
+    pace: float,
     must_finish: bool = True,
 ) -> responses.Download:
-    """Run `Client.snapshot` in a child process.
+    """Read `cluster.local` in a child process of low priority, at `pace` bytes per second.
 
-    `progress` is called with the number of bytes received. With `pace`, read from `cluster.local`
-    at that many bytes per second, to limit the effect on etcd's writes. With 0, read at full speed
-    from the first of `cluster.endpoints`. `begun` is called when the first bytes have arrived.
+    That limits the effect on etcd's writes. `progress` is called regularly with the bytes so far,
+    and may raise to cancel.
 
     Raises:
-        snapshot_pace.CancelledError: the member was running out of room. This needs `pace`, and
-            `must_finish` prevents it.
+        snapshot_pace.CancelledError: the member was running out of room. `must_finish` prevents
+            that.
         errors.EtcdError: the snapshot failed.
     """
-    announce_once = functools.cache(begun)
 
-    def report(done: int) -> None:
-        announce_once()
-        if progress:
-            progress(done)
+    def check() -> None:
+        done = 0
+        with contextlib.suppress(FileNotFoundError):
+            done = path.with_name(f"{path.name}.part").stat().st_size
+        progress(done)
 
-    request = {"work": "snapshot", "path": str(path), "pace": pace, "must_finish": must_finish}
-    result = _child(request, cluster, _SNAPSHOT_TIMEOUT, report)
-    if "error" in result:
-        kind = snapshot_pace.CancelledError if result.get("cancelled") else errors.EtcdError
-        raise kind(result["error"])
-    return responses.Download(path, result["size"], result["sha256"], result["seconds"])
+    work = functools.partial(_snapshot, cluster, path, pace, must_finish)
+    download = _run(work, _SNAPSHOT_TIMEOUT, check=check)
+    progress(download.size)  # A small snapshot arrives between two checks.
+    return download
+
+
+def _snapshot(
+    cluster: Cluster, path: pathlib.Path, pace: float, must_finish: bool
+) -> responses.Download:
+    source = cluster.local
+    with cluster.client() as client:
+        pacer = snapshot_pace.Pacer(client, source, pace, path.parent, must_finish=must_finish)
+        return client.snapshot(path, source, _SNAPSHOT_TIMEOUT, pacer.advance, durable=False)
 
 
 def check_member(
@@ -126,7 +137,7 @@ def check_member(
     seconds: float,
     staged: pathlib.Path | None = None,
     pace: float = 0.0,
-    started: Started | None = None,
+    cancelled: threading.Event | None = None,
     *,
     with_all: bool = False,
 ) -> MemberVerdict:
@@ -136,13 +147,20 @@ def check_member(
     other members are read at least as fast. `with_all` compares it with every voter. Any failure
     is reported in the result.
     """
-    request = {"work": "check", "path": str(staged or ""), "pace": pace, "seconds": seconds}
-    request["with_all"] = with_all
+    rate = max(pace or math.inf, copy_hashes.READ_RATE)
+    copy = copy_hashes.Staged(staged, seconds, rate) if staged else None
     try:
-        result = _child(request, cluster, seconds, started=started)
-    except (OSError, ValueError) as error:
+        return _run(functools.partial(_check_member, cluster, copy, with_all), seconds, cancelled)
+    except (errors.EtcdError, OSError) as error:
         return MemberVerdict(problem=str(error))
-    return MemberVerdict(problem=result["error"]) if "error" in result else _VERDICT.read(result)
+
+
+def _check_member(
+    cluster: Cluster, staged: copy_hashes.Staged | None, with_all: bool
+) -> MemberVerdict:
+    processes.die_with_parent()
+    with cluster.client() as client:
+        return consistency.check_member(client, cluster.local, staged=staged, with_all=with_all)
 
 
 def hash_member(cluster: Cluster, cluster_id: int) -> responses.HashKV:
@@ -151,185 +169,13 @@ def hash_member(cluster: Cluster, cluster_id: int) -> responses.HashKV:
     Raises:
         errors.EtcdError: the member cannot be copied, or is not in the cluster `cluster_id`.
     """
-    request = {"work": "hash", "path": "", "cluster_id": cluster_id}
-    return responses.HashKV(**_checked(_child(request, cluster, _SNAPSHOT_TIMEOUT)))
+    return _run(functools.partial(_hash_member, cluster, cluster_id), _SNAPSHOT_TIMEOUT)
 
 
-def verify_backup(
-    config: keeper_files.Config,
-    manifest: Manifest,
-    fetched: pathlib.Path,
-    directory: pathlib.Path,
-    started: Started | None = None,
-) -> Verification:
-    """Download and verify a backup in a child process.
-
-    The caller removes `fetched`, the directory to download to. `directory` is as for
-    `verify_snapshot`.
-
-    Raises:
-        VerificationError: the backup is bad.
-        InconclusiveError: the verification could not finish. The backup may be good.
-    """
-    limits = VerificationLimits.of(manifest.size, config.memory)
-    request = {
-        "work": "prove",
-        "path": str(fetched),
-        "directory": str(directory),
-        "config": config.to_json(),
-        "manifest": manifest.to_json(),
-        "limits": structs.asdict(limits),
-    }
-    seconds = limits.seconds + manifest.size / _MIN_DOWNLOAD_RATE
-    result = _child(request, cluster_from_config(config), seconds, started=started)
-    return Verification(**_checked(result))
-
-
-def verify_archive(
-    config: keeper_files.Config,
-    base: Manifest,
-    segments: Sequence[archive.Segment],
-    target: Manifest,
-    directory: pathlib.Path,
-    cost: int,
-    started: Started | None = None,
-) -> None:
-    """Check in a child process that replaying the archive onto `base` reproduces `target`.
-
-    The archive is replayed up to the revision of `target`, and the two hashes are compared.
-    `segments` are the consecutive segments to replay. `cost` is the bytes to process, which
-    determine the timeout. `directory` is a work directory.
-
-    Raises:
-        VerificationError: the replay does not reproduce `target`.
-        InconclusiveError: the verification could not finish. The archive may be good.
-    """
-    request = {
-        "work": "archive",
-        "path": str(directory),
-        "config": config.to_json(),
-        "base": base.to_json(),
-        "segments": {each.name: each.size for each in segments},
-        "manifest": target.to_json(),
-    }
-    seconds = VerificationLimits().seconds + cost / _MIN_DOWNLOAD_RATE
-    _checked(_child(request, cluster_from_config(config), seconds, started=started))
-
-
-def _checked(result: dict[str, Any]) -> dict[str, Any]:
-    """Return the result of a verification, or raise its error."""
-    if "error" in result:
-        kind = InconclusiveError if result.get(_INCONCLUSIVE) else VerificationError
-        raise kind(result["error"])
-    return result
-
-
-def _child(
-    request: dict[str, Any],
-    cluster: Cluster,
-    seconds: float,
-    progress: Callable[[int], None] | None = None,
-    started: Started | None = None,
-) -> dict[str, Any]:
-    """Run a request in a child process. On a timeout, kill the child and its descendants."""
-    tls = [str(path) for path in structs.astuple(cluster.tls)]
-    request |= {"endpoints": cluster.endpoints, "local": cluster.local, "tls": tls}
-    process = processes.start(
-        processes.python("backup.worker"),
-        stdin=processes.PIPE,
-        stdout=processes.PIPE,
-        stderr=None,
-        environment=processes.MALLOC_SETTINGS,
-        session=True,
-    )
-    assert process.stdin and process.stdout  # noqa: S101
-    killer = background.Task("worker-timeout")
-    limit = seconds + _GRACE
-    result: dict[str, Any] = {}
-    began = time.monotonic()
-    try:
-        killer.repeat(lambda: processes.kill_session(process), limit, retry=_GRACE)
-        if started:
-            started(process)
-        with contextlib.suppress(BrokenPipeError), process.stdin as stdin:
-            stdin.write(json.dumps(request).encode())
-        for line in process.stdout:
-            result = json.loads(line)
-            if progress and "done" in result:
-                progress(result["done"])
-    finally:
-        killer.stop()
-        processes.kill_session(process)
-        process.stdout.close()
-    if not result or "done" in result:
-        how = f"was killed by signal {-process.returncode}" if process.returncode < 0 else "failed"
-        how = f"took more than {limit:.0f} s" if time.monotonic() - began >= limit else how
-        return {
-            "error": f"the backup worker process {how}. The operation will be tried again",
-            _INCONCLUSIVE: True,
-        }
-    return result
-
-
-def _work(request: dict[str, Any], send: Callable[[dict[str, Any]], None]) -> dict[str, Any]:
-    """Execute a request in the child process, and return its result."""
-    path = pathlib.Path(request["path"])
-    tls = pem_files.TLSFiles(*(pathlib.Path(name) for name in request["tls"]))
-    cluster = Cluster(tuple(request["endpoints"]), request["local"], tls)
-    if request["work"] == "snapshot":
-        return _download(request, cluster, path, _progress_sender(send))
-    if request["work"] == "check":
-        processes.die_with_parent()
-        rate = max(request["pace"] or math.inf, copy_hashes.READ_RATE)
-        staged = copy_hashes.Staged(path, request["seconds"], rate) if request["path"] else None
-        with cluster.client() as client:
-            verdict = consistency.check_member(
-                client, cluster.local, staged=staged, with_all=request["with_all"]
-            )
-        return _VERDICT.to_object(verdict)
-    os.nice(_NICE)  # Not for a comparison, because a backup may be waiting for it.
-    if request["work"] == "hash":
-        processes.lower_priority()  # The archiver, unlike the keeper, has normal priority.
-        processes.die_with_parent()  # The archiver exits without waiting for a hash.
-        return _hash_local(cluster, request["cluster_id"])._asdict()
-    manifest = Manifest.from_json(request["manifest"])
-    if request["work"] == "archive":
-        return _roll_forward(request, manifest, path)
-    found = verify.verify_backup(
-        lambda: _fetch(request, manifest, path),
-        pathlib.Path(request["directory"]),
-        manifest,
-        functools.partial(cluster.majority_hash, manifest.cluster_id),
-        VerificationLimits(**request["limits"]),
-    )
-    return structs.asdict(found)
-
-
-def _download(
-    request: dict[str, Any], cluster: Cluster, path: pathlib.Path, report: Callable[[int], None]
-) -> dict[str, Any]:
-    with cluster.client() as client:
-        pacer = None
-        source = None
-        if rate := request["pace"]:
-            # A keeper from before a refresh does not retry a cancelled snapshot.
-            source = cluster.local
-            must_finish = request.get("must_finish", True)
-            pacer = snapshot_pace.Pacer(client, source, rate, path.parent, must_finish=must_finish)
-
-        def progress(done: int) -> None:
-            report(done)
-            if pacer:
-                pacer.advance(done)
-
-        try:
-            download = client.snapshot(path, source, _SNAPSHOT_TIMEOUT, progress, durable=False)
-        except snapshot_pace.CancelledError as error:
-            return {"error": str(error), "cancelled": True}
-    return {**structs.asdict(download), "path": str(path)}
-
-
-def _hash_local(cluster: Cluster, cluster_id: int) -> responses.HashKV:
+def _hash_member(cluster: Cluster, cluster_id: int) -> responses.HashKV:
+    os.nice(_NICE)
+    processes.lower_priority()  # The archiver, unlike the keeper, has normal priority.
+    processes.die_with_parent()  # The archiver exits without waiting for a hash.
     with Client([cluster.local], cluster.tls) as client:
         here = client.status(cluster.local)
         own = Member(here.member_id, "this unit", (), (cluster.local,), size=here.db_size)
@@ -340,63 +186,152 @@ def _hash_local(cluster: Cluster, cluster_id: int) -> responses.HashKV:
     raise errors.EtcdError("this unit's member sent no usable snapshot")
 
 
-def _fetch(
-    request: dict[str, Any], backup: Manifest, directory: pathlib.Path, revision: int = 0
-) -> fetch.Fetched:
-    """Download a backup at a limited rate. With `revision`, replay the archive up to it."""
-    config = keeper_files.Config.from_json(request["config"])
-    rate = schedule.rate_limits(backup.size, config.interval).transfer
-    remote = config.root().with_rate_limit(rate)
-    source = fetch.source_of(config.folder, backup)
-    if not revision:
-        return fetch.fetch(source, directory, remote)
-    chain = tuple(filter(None, (archive.Segment.parse(*s) for s in request["segments"].items())))
-    point = source.to_point_in_time(revision=revision, segments=archive.chain_digest(chain))
-    return fetch.fetch(point, directory, remote, keys=config.signing_keys(), listed=chain)
+def verify_backup(
+    config: keeper_files.Config, manifest: Manifest, cancelled: threading.Event | None = None
+) -> Verification:
+    """Download and verify a backup in a child process. Call `remove_work_files` afterwards.
+
+    Raises:
+        VerificationError: the backup is bad.
+        InconclusiveError: the verification could not finish. The backup may be good.
+    """
+    limits = VerificationLimits.of(manifest.size, config.memory)
+    work = functools.partial(_verify_backup, config, manifest, limits)
+    return _run(work, limits.seconds + manifest.size / _MIN_DOWNLOAD_RATE, cancelled)
 
 
-def _roll_forward(
-    request: dict[str, Any], target: Manifest, directory: pathlib.Path
-) -> dict[str, Any]:
-    base = Manifest.from_json(request["base"])
-    path = _fetch(request, base, directory, target.revision).path
+def _verify_backup(
+    config: keeper_files.Config, manifest: Manifest, limits: VerificationLimits
+) -> Verification:
+    os.nice(_NICE)
+    return verify.verify_backup(
+        lambda: _fetch(config, manifest, fetch.source_of(config.folder, manifest)),
+        config.own_workdir / _RESTORED,
+        manifest,
+        functools.partial(cluster_from_config(config).majority_hash, manifest.cluster_id),
+        limits,
+    )
+
+
+def verify_archive(
+    config: keeper_files.Config,
+    plan: RebuildPlan,
+    target: Manifest,
+    cancelled: threading.Event | None = None,
+) -> None:
+    """Check in a child process that a plan, which replays the archive, has the hash of `target`.
+
+    Call `remove_work_files` afterwards.
+
+    Raises:
+        VerificationError: the replay does not reproduce `target`.
+        InconclusiveError: the verification could not finish. The archive may be good.
+    """
+    seconds = VerificationLimits().seconds + plan.cost / _MIN_DOWNLOAD_RATE
+    _run(functools.partial(_verify_archive, config, plan, target), seconds, cancelled)
+
+
+def _verify_archive(config: keeper_files.Config, plan: RebuildPlan, target: Manifest) -> None:
+    os.nice(_NICE)
+    base = plan.base
+    point = fetch.source_of(config.folder, base).to_point_in_time(
+        revision=target.revision, segments=archive.chain_digest(plan.segments)
+    )
+    path = _fetch(config, base, point, plan.segments).path
     if not kv_hash.matches_hash(path, target.revision, target.hash_compacted, target.hash):
         raise VerificationError(
             f"replaying the archive from backup {base.id} does not reproduce backup {target.id}. "
             "Do not restore a point in time between these two backups. Restore one of the backups "
             "instead"
         )
-    return {"revision": target.revision}
 
 
-def _progress_sender(send: Callable[[dict[str, Any]], None]) -> Callable[[int], None]:
-    """Return a callback that sends progress to the parent at most twice a second."""
-    last = 0.0
+def _fetch(
+    config: keeper_files.Config,
+    backup: Manifest,
+    source: fetch.Source,
+    segments: tuple[archive.Segment, ...] = (),
+) -> fetch.Fetched:
+    """Download a backup, and any segments that follow it, at a limited rate."""
+    rate = schedule.rate_limits(backup.size, config.interval).transfer
+    remote = config.root().with_rate_limit(rate)
+    keys = config.signing_keys() if segments else None
+    return fetch.fetch(source, config.own_workdir / _FETCHED, remote, keys=keys, listed=segments)
 
-    def progress(done: int) -> None:
-        nonlocal last
-        if time.monotonic() - last > 0.5:
-            last = time.monotonic()
-            send({"done": done})
 
-    return progress
+def remove_work_files(config: keeper_files.Config) -> None:
+    """Remove the working files of a verification, including one that was killed."""
+    for name in (_RESTORED, _FETCHED):
+        verify.remove_directory(config.own_workdir / name)
 
 
-def main() -> int:
-    """Execute the request on standard input."""
+def _run(
+    work: Callable[[], _T],
+    seconds: float,
+    cancelled: threading.Event | None = None,
+    check: Callable[[], None] = lambda: None,
+) -> _T:
+    """Return the result of `work`, which runs in a child process, or raise its error.
 
-    def send(result: dict[str, Any]) -> None:
-        sys.stdout.write(json.dumps(result) + "\n")
-        sys.stdout.flush()
+    The child and its descendants are killed after `seconds`, when `cancelled` is set, or when
+    `check` raises.
+    """
+    with open(os.memfd_create("work"), "w+b") as request:
+        pickle.dump(work, request)
+        request.seek(0)
+        process = processes.start(
+            processes.python("backup.worker"),
+            stdin=request.fileno(),
+            stdout=processes.PIPE,
+            stderr=None,
+            environment=processes.MALLOC_SETTINGS,
+            session=True,
+        )
+    limit = seconds + _GRACE
+    deadline = time.monotonic() + limit
+    with process:
+        try:
+            while (output := _read_output(process)) is None:
+                check()
+                if cancelled and cancelled.is_set():
+                    raise _unfinished("was cancelled")
+                if time.monotonic() > deadline:
+                    raise _unfinished(f"took more than {limit:.0f} s")
+        finally:
+            processes.kill_session(process, grace=0)
+    if not output:
+        code = process.returncode
+        raise _unfinished(f"was killed by signal {-code}" if code < 0 else "failed")
+    result = pickle.loads(output)  # noqa: S301
+    if isinstance(result, errors.EtcdError):
+        raise result
+    return result
 
+
+def _read_output(process: subprocess.Popen[bytes]) -> bytes | None:
+    """Return all that a process has printed, or None if it is still running after a moment."""
+    with contextlib.suppress(subprocess.TimeoutExpired):
+        return process.communicate(timeout=_POLL_INTERVAL)[0]
+    return None
+
+
+def _unfinished(how: str) -> InconclusiveError:
+    return InconclusiveError(f"the backup worker process {how}. The operation will be tried again")
+
+
+def main() -> None:
+    """Call the function on standard input, and write its result to standard output."""
     processes.PATH = os.environ["PATH"]  # use the same PATH as the parent process
     processes.lower_priority()
     try:
-        send(_work(json.load(sys.stdin), send))
+        result = pickle.load(sys.stdin.buffer)()  # noqa: S301
+    except snapshot_pace.CancelledError as error:
+        result = error
     except (RemoteError, errors.EtcdError, OSError) as error:
-        send({"error": str(error), _INCONCLUSIVE: not verify.is_damage(error)})
-    return 0
+        result = (VerificationError if verify.is_damage(error) else InconclusiveError)(str(error))
+    pickle.dump(result, sys.stdout.buffer)
+    sys.stdout.flush()
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

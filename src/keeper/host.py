@@ -28,9 +28,10 @@ from etcd.faults import fault_reports
 from etcd.offline import snapshot
 from etcd.server import service
 from keeper.archiver.child import ArchiverProcess
-from machine import processes, writeback
+from machine import writeback
 
 if TYPE_CHECKING:
+    import threading
     from collections.abc import Callable, Generator
 
     from backup.catalog.manifest import Manifest
@@ -184,27 +185,25 @@ class EtcdAccess:
             _check_pages(path)
             give_way()
             # Always compress: `backup.restore.fetch` relies on that.
-            method = "zstd" if processes.which("zstd") else "gzip"
-            yield create.compress_snapshot(manifest, path, method)
+            yield create.compress_snapshot(manifest, path)
 
     def verify_backup(
-        self, config: Config, manifest: Manifest, started: worker.Started | None
+        self, config: Config, manifest: Manifest, cancelled: threading.Event | None
     ) -> Verification:
         """Restore a backup into a temporary etcd. See `worker.verify_backup`."""
-        folder = config.own_workdir
-        with writeback.flush_steadily(folder):
-            fetched = folder / "proof-fetched"
-            return worker.verify_backup(config, manifest, fetched, folder / "proof", started)
+        with writeback.flush_steadily(config.own_workdir):
+            return worker.verify_backup(config, manifest, cancelled)
 
     def verify_archive(
-        self, config: Config, plan: RebuildPlan, target: Manifest, started: worker.Started | None
+        self,
+        config: Config,
+        plan: RebuildPlan,
+        target: Manifest,
+        cancelled: threading.Event | None,
     ) -> None:
         """Check that a plan reproduces the backup `target`. See `worker.verify_archive`."""
-        folder = config.own_workdir / "proof-fetched"
         with writeback.flush_steadily(config.own_workdir):
-            worker.verify_archive(
-                config, plan.base, plan.segments, target, folder, plan.cost, started
-            )
+            worker.verify_archive(config, plan, target, cancelled)
 
     def start_archiver(self, config: Config, base: Base, status: pathlib.Path) -> ArchiverProcess:
         """Start the process that follows the cluster's changes."""

@@ -23,7 +23,7 @@ from support import keeper_config, memory_store
 from support.any_record import replace
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Generator
+    from collections.abc import Generator
 
     from backup.catalog.manifest import Manifest
 
@@ -90,16 +90,6 @@ class Etcd:
         self.renewing = False
 
 
-class Child:
-    """A verification process that runs until it is killed."""
-
-    def __init__(self) -> None:
-        self.killed = threading.Event()
-
-    def kill(self) -> None:
-        self.killed.set()
-
-
 class Unit:
     """A scheduler with a simulated clock."""
 
@@ -112,7 +102,7 @@ class Unit:
         self.refusal: errors.EtcdError | None = None
         self.endless = self.closed = self.down = False
         self.verifying = threading.Event()  # a verification is running
-        self.children: list[Child] = []
+        self.cancellations: list[threading.Event] = []
         monkeypatch.setattr(time, "time", lambda: self.now)
         monkeypatch.setattr(time, "monotonic", lambda: self.now - self.jumped)
         monkeypatch.setattr(keeper_files.Config, "root", lambda _: self.store)
@@ -150,14 +140,13 @@ class Unit:
         return memory_store.add(self.store, 0, self.etcd.written, **fields)
 
     def fake_verify(
-        self, _: object, manifest: Manifest, *given: Callable[[Child], None]
+        self, _: object, manifest: Manifest, cancelled: threading.Event
     ) -> Verification:
         self.verifications.append(manifest.revision)
         if self.endless:
-            self.children.append(Child())
-            given[-1](self.children[-1])
+            self.cancellations.append(cancelled)
             self.verifying.set()
-            self.children[-1].killed.wait()
+            cancelled.wait()
             self.verifying.clear()
             raise InconclusiveError("it was killed")
         if self.refusal:

@@ -43,6 +43,8 @@ if TYPE_CHECKING:
 
 _MAX_SUGGESTED = 5  # local snapshots in an error message
 _PRUNING_TIME = 600.0  # seconds that pruning may take after a backup
+# Seconds. The keeper finds a backup within two minutes, and Kubernetes compacts after five.
+_COMPARISON_DELAY = 60.0
 _DEPTH = 4  # finds a cluster's folder of up to three names; the default has two
 _MAX_LISTED = 10
 
@@ -184,6 +186,8 @@ class Operations(msgspec.Struct, frozen=True):
                 catalog.write_owner(found.owner_record)
             if start_over:
                 catalog.write_deletions(Deletions(listing.deletions.ids, time.time()))
+            keeper = keeper_status.FILE.read()
+            verifies = keeper.role in ("holder", "candidate") and not keeper.inconclusive_error
             taken = create.create_backup(
                 client,
                 self.cluster,
@@ -192,6 +196,7 @@ class Operations(msgspec.Struct, frozen=True):
                 self.about,
                 say=say,
                 compact=self.compact,
+                comparison_delay=_COMPARISON_DELAY if verifies else 0.0,
                 on_demand=True,
             )
         if self.claimant.application:
@@ -348,7 +353,8 @@ class Operations(msgspec.Struct, frozen=True):
             remote, _ = self.remotes_for(listing, manifest.id)
         # An unsigned manifest cannot vouch for its backup, so ask the members for their hash.
         trusted = listing.local or manifest.id in listing.authentic
-        expected = manifest if trusted else structs.replace(manifest, cluster_hash=None)
+        unsigned = structs.replace(manifest, cluster_hash=None, source_member=0)
+        expected = manifest if trusted else unsigned
         try:
             result = self._restore_and_compare(source, remote, expected)
         except (errors.EtcdError, RemoteError) as error:
@@ -359,6 +365,8 @@ class Operations(msgspec.Struct, frozen=True):
                     self._update_manifest(found, manifest, lambda m, e=error: m.with_damage(e))
             raise
         self._update_manifest(found, manifest, lambda m: result.record(m, time.time()))
+        if result.matched is False:
+            raise verify.dispute_error(manifest)
         return manifest, result
 
     def _update_manifest(
@@ -378,7 +386,10 @@ class Operations(msgspec.Struct, frozen=True):
     def _restore_and_compare(
         self, source: fetch.Source, remote: rclone.Remote | None, manifest: Manifest
     ) -> Verification:
-        cluster_hash = functools.partial(self.cluster.majority_hash, manifest.cluster_id)
+        # The comparison that `create` left out runs as fast as it would have run there.
+        cluster_hash = functools.partial(
+            self.cluster.majority_hash, manifest.cluster_id, unlimited=manifest.awaits_comparison
+        )
         with create.work_directory(self.workdir) as folder:
             download = functools.partial(fetch.fetch, source, folder / "fetched", remote)
             return verify.verify_backup(download, folder / "proof", manifest, cluster_hash)

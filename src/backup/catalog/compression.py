@@ -6,11 +6,10 @@ import contextlib
 import errno
 import fcntl
 import hashlib
-import math
 import os
 import pathlib
 import subprocess
-import zlib
+from typing import IO
 
 import msgspec
 
@@ -22,9 +21,8 @@ from etcd.storage.snapshot_hash import SnapshotHasher
 from machine import files, processes
 
 _CHUNK = 1 << 20
-_SAMPLE = 256 * 1024
-_SAMPLES = 4
-_MAX_RATIO = 0.8  # compress only if samples shrink to this fraction of their size
+_SAMPLE = 64 << 20  # bytes after which compression is given up if it saves too little
+_MAX_RATIO = 0.8  # a compressed file must shrink to this fraction of its size
 _MIN_SIZE = 64 * 1024  # bytes; smaller files are not compressed
 _MIN_RATE = 10e6  # bytes per second; the slowest rate that timeouts allow for
 
@@ -86,48 +84,94 @@ def copy(path: pathlib.Path, target: pathlib.Path, limit: int, *, sha256: bool =
     return Digest(size, hashed.hexdigest() if sha256 else "")
 
 
-def choose(path: pathlib.Path) -> str:
-    """Return the compression for a file, or "" if samples show that it would save too little.
+class Compressor:
+    """Compresses a file, and can begin while that file is still being written.
 
-    `zstd` is preferred. `gzip` is used if zstd is not installed.
+    The result is not trustworthy until it has passed `check`.
+
+    Attributes:
+        method: `zstd`, or `gzip` if zstd is not installed.
+        target: the compressed file.
     """
-    size = path.stat().st_size
-    tool = next((name for name in ("zstd", "gzip") if processes.which(name)), "")
-    if size < _MIN_SIZE or not tool:
-        return ""
-    taken = packed = 0
-    with path.open("rb") as file:
-        for number in range(_SAMPLES):
-            file.seek(max(0, size - _SAMPLE) * number // (_SAMPLES - 1))
-            sample = file.read(_SAMPLE)
-            taken += len(sample)
-            packed += len(zlib.compress(sample, 1))
-    return tool if packed <= _MAX_RATIO * taken else ""
+
+    def __init__(self, source: pathlib.Path, *, always: bool = False) -> None:
+        """Start compressing into a file next to `source`, which may then be renamed.
+
+        With `always`, do not give up on a file that is small or that hardly shrinks.
+
+        Raises:
+            RemoteError: the tool is not installed.
+            OSError: a file cannot be opened.
+        """
+        self.method = "zstd" if processes.which("zstd") else "gzip"
+        self.target = source.with_name("packed")
+        self._always = always
+        self._sent = 0
+        with contextlib.ExitStack() as stack:
+            self._source = stack.enter_context(source.open("rb"))
+            with self.target.open("wb") as output:
+                self._process = _start(self.method, _COMPRESS, processes.PIPE, output.fileno())
+            stack.callback(remote_process.kill_process, self._process)
+            self._pipe = stack.enter_context(_enlarge(self._process.stdin))
+            self._opened = stack.pop_all()
+
+    def close(self) -> None:
+        """Stop the tool. `finish` does this too."""
+        self._opened.close()
+
+    def feed(self, *, wait: bool = False) -> None:
+        """Pass on the file's new bytes. Without `wait`, pass only what the tool takes at once."""
+        pipe = self._pipe.fileno()
+        os.set_blocking(pipe, wait)
+        with contextlib.suppress(BlockingIOError, BrokenPipeError):  # `finish` reports a failure.
+            while self._sent < _SAMPLE or self._is_worthwhile():
+                if not (sent := os.sendfile(pipe, self._source.fileno(), self._sent, _CHUNK)):
+                    break
+                self._sent += sent
+
+    def finish(self) -> Digest | None:
+        """Compress the rest, and return the digest of `target`, or None if it saves too little.
+
+        Raises:
+            RemoteError: the disk is full, or the tool failed.
+        """
+        with contextlib.closing(self):
+            self.feed(wait=True)
+            self._pipe.close()
+            failed = _await_exit(self._process, self.method, self._sent)
+        if failed and (problem := files.space_problem(self.target.parent, 0)):
+            raise RemoteError(error_map.Kind.FULL, f"cannot compress the snapshot: {problem}")
+        if failed:
+            raise _damaged_copy(self.method)
+        if self._is_worthwhile():
+            return digest(self.target)
+        self.target.unlink()
+        return None
+
+    def _is_worthwhile(self) -> bool:
+        shrinks = self.target.stat().st_size <= _MAX_RATIO * self._sent
+        return self._always or (shrinks and self._sent >= _MIN_SIZE)
 
 
-def compress(source: pathlib.Path, target: pathlib.Path, compression: str, sha256: str) -> Digest:
-    """Compress `source`, whose SHA-256 is `sha256`, to `target`. Return the digest of `target`.
+def check(packed: pathlib.Path, method: str, size: int, sha256: str) -> None:
+    """Raise `RemoteError` unless a new compressed file decompresses to this size and SHA-256.
 
-    The result is read back, because a damaged tool can write anything and still exit with 0.
-
-    Raises:
-        RemoteError: the disk is full, or the compressor failed.
+    A damaged tool can write anything and still exit with 0.
     """
-    packed = _pipe_through(compression, _COMPRESS[compression], source, target)
-    options = _DECOMPRESS[compression]
-    nowhere = pathlib.Path(os.devnull)
     try:
-        unpacked = _pipe_through(compression, options, target, nowhere, source.stat().st_size)
+        if _unpack(packed, pathlib.Path(os.devnull), method, size).sha256 == sha256:
+            return
     except RemoteError as error:
         if error.kind is not error_map.Kind.CORRUPT:
             raise
-    else:
-        if unpacked.sha256 == sha256:
-            return packed
-    raise RemoteError(
+    raise _damaged_copy(method)
+
+
+def _damaged_copy(tool: str) -> RemoteError:
+    return RemoteError(
         error_map.Kind.TOOL,
-        f"{compression} wrote a damaged copy of the snapshot, which was discarded. Run "
-        f"`sudo apt reinstall {compression}` on this unit, and check its disk and memory",
+        f"{tool} wrote a damaged copy of the snapshot, which was discarded. Run "
+        f"`sudo apt reinstall {tool}` on this unit, and check its disk and memory",
     )
 
 
@@ -138,35 +182,17 @@ def decompress(source: pathlib.Path, target: pathlib.Path, compression: str, lim
         RemoteError: the disk is full, or the file is damaged or expands beyond `limit` bytes.
     """
     with progress.file_phase("Decompressing the backup", target, limit):
-        return _pipe_through(compression, _DECOMPRESS[compression], source, target, limit)
+        return _unpack(source, target, compression, limit)
 
 
-def _pipe_through(
-    tool: str,
-    options: tuple[str, ...],
-    source: pathlib.Path,
-    target: pathlib.Path,
-    limit: float = math.inf,
-) -> Digest:
-    """Run `tool` on `source`, write up to `limit` bytes to `target`, and return their digest."""
-    path = processes.which(tool)
-    if not path:
-        raise RemoteError(
-            error_map.Kind.TOOL,
-            f"{tool} is not installed on this unit. Run `sudo apt install {tool}` there",
-        )
+def _unpack(source: pathlib.Path, target: pathlib.Path, tool: str, limit: int) -> Digest:
     with source.open("rb") as stdin:
-        process = processes.start(
-            [str(path), *options], stdin=stdin.fileno(), stdout=processes.PIPE, unprivileged=True
-        )
-    assert process.stdout is not None  # noqa: S101
-    # If the pipe holds a whole chunk, the tool can keep working while this process hashes.
-    with contextlib.suppress(OSError):
-        fcntl.fcntl(process.stdout, fcntl.F_SETPIPE_SZ, _CHUNK)
+        process = _start(tool, _DECOMPRESS, stdin.fileno(), processes.PIPE)
+    output = _enlarge(process.stdout)
     hasher = SnapshotHasher()
     try:
         with target.open("wb") as file:
-            while block := process.stdout.read(_CHUNK):
+            while block := output.read(_CHUNK):
                 hasher.update(block)
                 if hasher.size > limit:
                     raise RemoteError(
@@ -174,22 +200,46 @@ def _pipe_through(
                         f"{source.name} decompresses to more than the expected {limit} bytes",
                     )
                 file.write(block)
-        code = process.wait(timeout=60 + source.stat().st_size / _MIN_RATE)
+        failed = _await_exit(process, tool, source.stat().st_size)
     except OSError as error:
         raise RemoteError(
             error_map.Kind.FULL, f"cannot write to {source.parent}: {error.strerror}"
         ) from error
-    except subprocess.TimeoutExpired as error:
-        raise RemoteError(error_map.Kind.TIMEOUT, f"{tool} timed out") from error
     finally:
         remote_process.kill_process(process)
-    if code < 0:  # usually the OOM killer, so the file may be intact
-        raise RemoteError(
-            error_map.Kind.OTHER,
-            f"cannot process {source.name}: {tool} was killed by signal {-code}",
-        )
-    if code:
+    if failed:
         raise RemoteError(
             error_map.Kind.CORRUPT, f"{source.name} is damaged: {tool} cannot process it"
         )
     return Digest(hasher.size, hasher.sha256, hasher.trailer_matches)
+
+
+def _start(
+    tool: str, options: dict[str, tuple[str, ...]], stdin: int, stdout: int
+) -> subprocess.Popen[bytes]:
+    if not (path := processes.which(tool)):
+        raise RemoteError(
+            error_map.Kind.TOOL,
+            f"{tool} is not installed on this unit. Run `sudo apt install {tool}` there",
+        )
+    command = [str(path), *options[tool]]
+    return processes.start(command, stdin=stdin, stdout=stdout, unprivileged=True)
+
+
+def _enlarge(pipe: IO[bytes] | None) -> IO[bytes]:
+    """Make a tool's pipe hold a whole chunk, so that both of its ends can work at once."""
+    assert pipe is not None  # noqa: S101
+    with contextlib.suppress(OSError):
+        fcntl.fcntl(pipe, fcntl.F_SETPIPE_SZ, _CHUNK)
+    return pipe
+
+
+def _await_exit(process: subprocess.Popen[bytes], tool: str, size: int) -> int:
+    """Return a tool's exit code. Raise `RemoteError` if it hangs or was killed."""
+    try:
+        code = process.wait(timeout=60 + size / _MIN_RATE)
+    except subprocess.TimeoutExpired as error:
+        raise RemoteError(error_map.Kind.TIMEOUT, f"{tool} timed out") from error
+    if code < 0:  # usually the OOM killer, so the file may be intact
+        raise RemoteError(error_map.Kind.OTHER, f"{tool} was killed by signal {-code}")
+    return code

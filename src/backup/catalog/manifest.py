@@ -73,7 +73,7 @@ class Manifest(msgspec.Struct, frozen=True):
             the backup was only restored. None means that it is not verified, or that the release
             which verified it did not record this.
         cluster_hash: the hash that the members had at `revision`, which a verification must find.
-            None if they were not compared while the backup was taken.
+            None if they have not been compared with the backup.
         confirmed_members: the hexadecimal IDs of a majority of members that had that hash. If no
             majority agreed, this is empty, and any hash is only that of some member.
         differing_members: the hexadecimal IDs of the members whose data was in doubt.
@@ -81,6 +81,8 @@ class Manifest(msgspec.Struct, frozen=True):
         damage: why the last verification found the backup damaged, or "".
         last_write: identifies the history that the backup is part of, or None if it is unknown.
         on_demand: an operator asked for it, so retention keeps it for a while.
+        source_member: the ID of the member that sent the snapshot, if the comparison with the
+            others was left to a verification, and otherwise 0; hexadecimal in JSON.
     """
 
     id: str
@@ -119,6 +121,12 @@ class Manifest(msgspec.Struct, frozen=True):
     damage: str = ""
     last_write: LastWrite | None = None
     on_demand: bool = False
+    source_member: int = 0
+
+    @property
+    def awaits_comparison(self) -> bool:
+        """Whether `create-backup` has left the comparison with the members to a verification."""
+        return bool(self.source_member) and not (self.verified_at or self.doubt)
 
     @property
     def is_disputed(self) -> bool:
@@ -191,6 +199,7 @@ _MANIFEST = codec.Codec(
     Manifest,
     {
         "cluster_id": codec.Form(hexadecimal=True),
+        "source_member": codec.Form(hexadecimal=True),
         "sha256": _HASH,
         "stored_sha256": _HASH,
         "members": codec.Form(max_length=256, max_items=10_000),

@@ -668,6 +668,7 @@ class Client:
         timeout: float = 3600.0,
         progress: Callable[[int], None] | None = None,
         durable: bool = True,
+        unlimited: bool = False,
     ) -> responses.Download:
         """Download a member's snapshot, in constant memory, and check its hash.
 
@@ -677,6 +678,7 @@ class Client:
             timeout: seconds for the whole download.
             progress: called with the number of bytes written so far.
             durable: flush the file to disk. A temporary file can avoid that burst of writes.
+            unlimited: `progress` does not limit the rate, so the member may send far ahead.
 
         Raises:
             errors.SnapshotError: the stream ended early.
@@ -687,7 +689,7 @@ class Client:
         part = path.with_name(path.name + ".part")
         began = time.monotonic()
         try:
-            with self.transport.channel(source) as channel:
+            with self.transport.snapshot_channel(source, unlimited=unlimited) as channel:
                 size, sha256 = snapshot_stream.download(channel, part, timeout, progress)
             if durable:
                 files.fsync(part)

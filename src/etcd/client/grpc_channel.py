@@ -23,6 +23,12 @@ if TYPE_CHECKING:
 
 REQUIRE_LEADER = (("hasleader", "true"),)
 """Request metadata that makes a member without a leader fail at once instead of waiting."""
+_WINDOW = 512 << 10  # bytes that a member may send ahead
+LARGE_WINDOW = 8 << 20
+"""The window for a snapshot at full speed, which saves both sides a third of their CPU time.
+
+A rate-limited snapshot must not use it, because the member would send in long bursts.
+"""
 _OPTIONS = (
     # Juju passes the model's proxy variables to hooks, but members are reached directly.
     ("grpc.enable_http_proxy", 0),
@@ -35,7 +41,6 @@ _OPTIONS = (
     # Use a fixed flow-control window. gRPC's automatic sizing lets the window, and so the memory
     # of the reading process, grow with the size of a snapshot.
     ("grpc.http2.bdp_probe", 0),
-    ("grpc.http2.lookahead_bytes", 512 * 1024),
     # Read a snapshot in the calling thread, which saves a quarter of the CPU time.
     ("SingleThreadedUnaryStream", 1),
 )
@@ -76,10 +81,11 @@ class Channel:
     client URL, and `grpc` the underlying `grpc.Channel`.
     """
 
-    def __init__(self, endpoint: str, tls: TLSFiles, dscp: int = 0) -> None:
+    def __init__(self, endpoint: str, tls: TLSFiles, dscp: int = 0, window: int = _WINDOW) -> None:
         """Read the TLS files. Later changes to them do not affect this channel.
 
-        `dscp` is the value of the DSCP field in the channel's IP packets.
+        `dscp` is the value of the DSCP field in the channel's IP packets. `window` is the
+        bytes of a response that the member may send ahead.
 
         Raises:
             errors.UnreachableError: a file is empty or cannot be read.
@@ -87,6 +93,7 @@ class Channel:
         url = urllib.parse.urlsplit(endpoint)
         host = url.hostname or ""
         self.endpoint = endpoint
+        options = (*_OPTIONS, ("grpc.http2.lookahead_bytes", window))
         try:
             for path in (tls.ca, tls.cert, tls.key):
                 if not path.stat().st_size:  # gRPC would abort the whole process.
@@ -97,7 +104,7 @@ class Channel:
                 ca_cert=str(tls.ca),
                 cert_cert=str(tls.cert),
                 cert_key=str(tls.key),
-                grpc_options=(*_OPTIONS, ("grpc.dscp", dscp)) if dscp else _OPTIONS,
+                grpc_options=(*options, ("grpc.dscp", dscp)) if dscp else options,
             )
         except OSError as error:
             raise errors.UnreachableError(

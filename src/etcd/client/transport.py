@@ -81,6 +81,15 @@ class Transport:
             if not reusable or self._idle.setdefault(endpoint, channel) is not channel:
                 channel.close()
 
+    def snapshot_channel(
+        self, endpoint: str, *, unlimited: bool
+    ) -> contextlib.AbstractContextManager[grpc_channel.Channel]:
+        """Provide a channel for a snapshot. For `unlimited`, see `grpc_channel.LARGE_WINDOW`."""
+        if not unlimited:
+            return self.channel(endpoint)
+        url, window = normalize_url(endpoint), grpc_channel.LARGE_WINDOW
+        return contextlib.closing(grpc_channel.Channel(url, self.tls, self._dscp, window))
+
     def send(
         self,
         endpoint: str,

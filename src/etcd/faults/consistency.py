@@ -7,6 +7,7 @@ But each member has to send a copy of its whole database (`copy_hashes`).
 
 from __future__ import annotations
 
+import math
 import random
 from typing import TYPE_CHECKING
 
@@ -82,6 +83,40 @@ def check_member(
     return judge(result, subject)
 
 
+def hash_witnesses(
+    client: Client, source: int, revision: int, *, unlimited: bool = False
+) -> HashKV | None:
+    """Return the hash of enough voters to make a majority together with the voter `source`.
+
+    If the caller's snapshot of `source` has this hash, a majority agrees with it. Otherwise either
+    side may be wrong. Return None if those voters differ or cannot be hashed. With `unlimited`,
+    they are read at full speed.
+
+    Raises:
+        errors.EtcdError: the cluster does not respond.
+    """
+    membership = client.observe()
+    base = membership.comparison
+    if base is None or membership.alarms or not client.has_revision(revision):
+        return None
+    others = [m for m in _order_voters(base, membership.leader, revision) if m.id != source]
+    needed = base.quorum - 1
+    if all(m.id != source for m in base.voters) or source in base.diverged or len(others) < needed:
+        return None
+    rate = math.inf if unlimited else 0.0
+    found, _ = copy_hashes.hash_copies(client, others[:needed], revision, rate=rate)
+    agreed = set(found.values())
+    return agreed.pop() if len(found) == needed and len(agreed) == 1 else None
+
+
+def _order_voters(base: Comparison, leader: int, revision: int) -> list[Member]:
+    """Return the voters that can be hashed at a revision, at random but with the leader last."""
+    members = [m for m in base.voters if m.id in base.revisions and m.id not in base.diverged]
+    members = [m for m in members if base.revisions[m.id] >= revision]
+    random.shuffle(members)
+    return sorted(members, key=lambda m: m.id == leader)
+
+
 def judge(result: Comparison, subject: int) -> MemberVerdict:
     """Return what a comparison says about the member with the ID `subject`."""
     hashes = result.hashes
@@ -118,10 +153,7 @@ def compare_hashes(
         staged: a snapshot of `subject`, which is hashed at its own revision. It must have begun
             before `base` was read.
     """
-    members = [m for m in base.voters if m.id in base.revisions and m.id not in base.diverged]
-    members = [m for m in members if base.revisions[m.id] >= revision]
-    random.shuffle(members)
-    members.sort(key=lambda m: (m.id != subject, m.id == leader))
+    members = sorted(_order_voters(base, leader, revision), key=lambda m: m.id != subject)
     if subject is not None and len(members) > base.quorum:
         result = _hash_members(client, base, members[: base.quorum], revision, staged)
         fixed = staged.read_revision() if staged else revision

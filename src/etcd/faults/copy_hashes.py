@@ -10,6 +10,7 @@ import collections
 import concurrent.futures
 import contextlib
 import functools
+import math
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -65,12 +66,16 @@ def estimate_timeout(members: Sequence[Member]) -> float:
 
 
 def hash_copies(
-    client: Client, members: Sequence[Member], revision: int, staged: Staged | None = None
+    client: Client,
+    members: Sequence[Member],
+    revision: int,
+    staged: Staged | None = None,
+    rate: float = 0.0,
 ) -> tuple[dict[int, HashKV | None], list[str]]:
     """Return the members' hashes by member ID, and a message for each member that is left out.
 
     All members must have applied `revision`. `staged` is a copy of the first member, and its
-    revision is used instead.
+    revision is used instead. `rate` replaces `READ_RATE`.
 
     The hashes are comparable: they leave out the history that any of the members has compacted,
     and do not depend on etcd's version. The copies start together, so that a compaction cannot
@@ -80,7 +85,7 @@ def hash_copies(
     could not be copied intact, or has compacted the revision.
     """
     timeout = estimate_timeout(members)
-    rate = staged.rate if staged else READ_RATE
+    rate = staged.rate if staged else rate or READ_RATE
     result: dict[int, HashKV | None] = {}
     usable: dict[Member, Outline] = {}
     problems: list[str] = []
@@ -122,7 +127,7 @@ def hash_copies(
 def _copy(client: Client, endpoint: str, timeout: float, rate: float) -> Outline:
     pacer = snapshot_pace.Pacer(client, endpoint, rate)
     with (
-        client.transport.channel(endpoint) as channel,
+        client.transport.snapshot_channel(endpoint, unlimited=math.isinf(rate)) as channel,
         contextlib.closing(snapshot_stream.read(channel, timeout, pacer.advance)) as stream,
     ):
         return _read_checked(stream)

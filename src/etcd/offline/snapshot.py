@@ -98,7 +98,7 @@ def verify(
         errors.SnapshotError: the file cannot be restored. The message is for the operator.
     """
     size = _stat(path).st_size
-    with _opened(path) as file:
+    with open_database(path) as file:
         if size < file.meta.size:
             raise errors.SnapshotError(
                 f"{path} is truncated: it has {size} bytes, but should have at least "
@@ -186,7 +186,7 @@ def revision(path: pathlib.Path) -> int:
     Raises:
         errors.SnapshotError: the file is not an etcd database.
     """
-    with _opened(path) as file:
+    with open_database(path) as file:
         return _read_facts(path, file).revision
 
 
@@ -196,7 +196,7 @@ def database_size(path: pathlib.Path) -> int:
     Raises:
         errors.SnapshotError: the file is not a database.
     """
-    with _opened(path) as file:
+    with open_database(path) as file:
         return file.meta.size
 
 
@@ -208,7 +208,7 @@ def check_version(path: pathlib.Path, *, empty: bool = False, awaited: str = "")
     Raises:
         errors.SnapshotError: the file is not an etcd database, or a newer etcd wrote it.
     """
-    with _opened(path) as file:
+    with open_database(path) as file:
         _check_version(path, _read_facts(path, file), service.version(), empty, awaited)
 
 
@@ -218,7 +218,7 @@ def written_by(path: pathlib.Path) -> versions.MinorVersion:
     Raises:
         errors.SnapshotError: the file is not an etcd database.
     """
-    with _opened(path) as file:
+    with open_database(path) as file:
         return _read_facts(path, file).written_by
 
 
@@ -329,17 +329,14 @@ class _Facts(NamedTuple):
 
 
 def _read_facts(path: pathlib.Path, file: bbolt.File) -> _Facts:
-    try:
-        if any(file.bucket(name) is None for name in (b"key", b"meta")):
-            raise errors.ForeignFileError(f"{path} is a bbolt database, but not an etcd database")
-        stored = (
-            file.get(file.bucket(b"cluster"), b"clusterVersion"),
-            file.get(file.bucket(b"meta"), b"storageVersion"),
-        )
-        minors = (versions.minor_of((each or b"").decode(errors="replace")) for each in stored)
-        return _Facts(bbolt.revision(file), read_extra_state(file), max(minors))
-    except ValueError as error:
-        raise errors.BadHashError(f"{path} is damaged: {error}") from error
+    if any(file.bucket(name) is None for name in (b"key", b"meta")):
+        raise errors.ForeignFileError(f"{path} is a bbolt database, but not an etcd database")
+    stored = (
+        file.get(file.bucket(b"cluster"), b"clusterVersion"),
+        file.get(file.bucket(b"meta"), b"storageVersion"),
+    )
+    minors = (versions.minor_of((each or b"").decode(errors="replace")) for each in stored)
+    return _Facts(bbolt.revision(file), read_extra_state(file), max(minors))
 
 
 def _check_version(
@@ -368,15 +365,19 @@ def _stat(path: pathlib.Path) -> os.stat_result:
 
 
 @contextlib.contextmanager
-def _opened(path: pathlib.Path) -> Generator[bbolt.File]:
+def open_database(path: pathlib.Path) -> Generator[bbolt.File]:
+    """Open a snapshot. Raise `errors.SnapshotError` if it is none, or the caller finds damage."""
     try:
         file = bbolt.File(path)
     except FormatError as error:
         if path.stat().st_size == 0:
             raise errors.SnapshotError(f"{path} is empty") from error
         raise errors.ForeignFileError(f"{path} is not an etcd snapshot") from error
-    with file:
-        yield file
+    try:
+        with file:
+            yield file
+    except ValueError as error:
+        raise errors.BadHashError(f"{path} is damaged: {error}") from error
 
 
 def _hash(path: pathlib.Path, size: int, hashed: bool) -> str:

@@ -35,6 +35,7 @@ _MIN_BACKUP_GAP = 60.0  # between a backup and an extra one that the archive nee
 _REPLACEMENT_DELAY = 3600.0  # between an unsound backup and an extra one that replaces it
 _RENEWAL_AGE = 12 * 3600.0  # the shortest expiry rule of a store is a day
 _RENEWAL_RETRY = 3600.0
+_COMPARISON_AGE = 3600.0  # up to which an on-demand backup is verified before a newer one
 _ALWAYS_COMPARED = 3600.0  # the interval from which every backup is compared with the members
 
 
@@ -438,15 +439,15 @@ def _prune(view: BackupView, folder: Assessment) -> Step | None:
 def _verify(view: BackupView, folder: Assessment) -> Step | None:
     verifying = view.verifying
     config = view.config
-    if not folder.current or verifying.in_use or view.now < verifying.not_before:
+    if verifying.in_use or view.now < verifying.not_before or Verify in view.done:
         return None
-    backup = folder.current[0]
-    if backup.verified_at is not None or backup.damage or backup.id == verifying.attempted_id:
-        return None
-    if view.poll.rank and backup.taken_by != config.unit:
-        return None  # The unit that took the backup verifies it.
-    # A backup from another minor etcd version could fail verification although it is good.
-    if not backup.has_same_minor(view.poll.version):
+    waiting = [each for each in folder.current if _may_verify(view, each)]
+    # A backup that awaits its comparison comes first, before a compaction makes that impossible.
+    for each in waiting:
+        age = view.now - folder.taken_at(each, config.unit, view.now)
+        if each.awaits_comparison and age < _COMPARISON_AGE:
+            return Verify(each)
+    if not waiting or waiting[0] is not folder.current[0]:
         return None
     if view.now < view.timers.uncompared_at + 2 * config.interval:
         return None
@@ -455,7 +456,16 @@ def _verify(view: BackupView, folder: Assessment) -> Step | None:
     since = next(verified, len(folder.current))
     any_verified = bool(view.status.verified_id)
     due = schedule.is_verification_due(config.verify_every, since, any_verified)
-    return Verify(backup) if due and Verify not in view.done else None
+    return Verify(waiting[0]) if due else None
+
+
+def _may_verify(view: BackupView, backup: Manifest) -> bool:
+    if backup.verified_at is not None or backup.damage or backup.id == view.verifying.attempted_id:
+        return False
+    if view.poll.rank and backup.taken_by != view.config.unit:
+        return False  # The unit that took the backup verifies it.
+    # A backup from another minor etcd version could fail verification although it is good.
+    return backup.has_same_minor(view.poll.version)
 
 
 def _wait(view: BackupView, folder: Assessment) -> Wait:

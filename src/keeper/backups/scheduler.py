@@ -18,7 +18,7 @@ from msgspec import structs
 
 import background
 import errors
-from backup import archiver_status, keeper_files, keeper_status, schedule
+from backup import archiver_status, keeper_files, keeper_status, schedule, worker
 from backup.continuity import vanished
 from backup.keeper_status import LocalStatus
 from backup.pitr import auth_history, journal
@@ -27,7 +27,7 @@ from etcd.changelog import auth
 from etcd.client.api import Client
 from keeper import disk_watch
 from keeper.archiver.start import Base
-from keeper.backups import changes, policy, shared_checks, verifier
+from keeper.backups import changes, policy, shared_checks
 from keeper.backups import status as statuses
 from keeper.backups.archiver_supervisor import ArchiverSupervisor
 from keeper.backups.copy_policy import CopyJob
@@ -182,7 +182,7 @@ class BackupScheduler:
         # Clean up the working directories only at start-up. Later, the thread that copies backups
         # to the secondary remote may be using `own_workdir`.
         if before is None:
-            verifier.remove_work_files(config)
+            worker.remove_work_files(config)
             shutil.rmtree(config.own_workdir, ignore_errors=True)
         return config
 

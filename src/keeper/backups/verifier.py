@@ -1,15 +1,14 @@
 """Verifies a backup, and the archived changes that lead to it from the previous backup.
 
 Verifying a large backup can take hours, and the next backups must not wait for it. So it runs in a
-background thread, which waits for a child process to do the work. Killing that child cancels the
-verification.
+background thread, which waits for a child process to do the work.
 """
 
 from __future__ import annotations
 
 import contextlib
 import logging
-import shutil
+import threading
 from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec import structs
@@ -32,7 +31,6 @@ from machine.waiting import Backoff
 
 if TYPE_CHECKING:
     import pathlib
-    import subprocess
     from collections.abc import Sequence
 
 
@@ -65,8 +63,7 @@ class Verifier:
         self.state = Verifying()
         self._backoff = Backoff(*_BACKOFF)
         self._task = background.Task("verification")
-        self._child: subprocess.Popen[bytes] | None = None
-        self._cancelled = False
+        self._cancelled = threading.Event()
         # Whether the disk lacks the space to take a backup while this verification runs.
         self._disk_tight = False
         self._error: Exception | None = None
@@ -77,8 +74,7 @@ class Verifier:
         base = next((m for m in before if m.revision < manifest.revision), manifest)
         in_use = frozenset({manifest.id, base.id})
         self.state = structs.replace(self.state, in_use=in_use, attempted_id=manifest.id)
-        self._cancelled = False
-        self._child = None
+        self._cancelled = threading.Event()
         self._error = None
         self._disk_tight = True  # assume that disk space is short until it has been checked
         self._task.start(lambda: self._run(config, listing, manifest), self._record_crash)
@@ -88,7 +84,7 @@ class Verifier:
         if not self.state.in_use or self._task.running:
             return None
         self.state = structs.replace(self.state, in_use=frozenset())
-        if self._cancelled:
+        if self._cancelled.is_set():
             return None
         if self._error:
             return self._handle_failure(self._error)
@@ -97,17 +93,15 @@ class Verifier:
 
     def close(self) -> None:
         """Cancel the running verification. It starts from the beginning later."""
-        if not self.state.in_use or self._cancelled:
+        if not self.state.in_use or self._cancelled.is_set():
             self._task.stop(0)
             return
         log.info(
             "Cancelling the verification of backup %s. It will be retried later",
             self.state.attempted_id,
         )
-        self._cancelled = True
+        self._cancelled.set()
         self.state = structs.replace(self.state, attempted_id="")
-        if self._child:
-            self._child.kill()
         self._task.stop(_STOP_TIMEOUT)
 
     def end_delay(self) -> None:
@@ -119,16 +113,11 @@ class Verifier:
 
         Return a message that reports the cancellation, or "" if nothing was cancelled.
         """
-        if not self.state.in_use or self._cancelled or not self._disk_tight:
+        if not self.state.in_use or self._cancelled.is_set() or not self._disk_tight:
             return ""
         self.close()
         self._back_off()
         return _NO_ROOM
-
-    def _track_child(self, child: subprocess.Popen[bytes]) -> None:
-        self._child = child
-        if self._cancelled:
-            child.kill()
 
     def _run(self, config: keeper_files.Config, listing: Listing, manifest: Manifest) -> None:
         try:
@@ -137,15 +126,15 @@ class Verifier:
             self._disk_tight = bool(files.space_problem(config.own_workdir, needed))
             root = self._host.store.primary(config)
             catalog = config.catalog(root)
-            verified = verify_backup(config, catalog, manifest, self._track_child, self._host)
+            verified = verify_backup(config, catalog, manifest, self._cancelled, self._host)
             if config.archive_interval:
                 listing = listing.with_backup(verified)
                 recent = journal.read(self._journal) if self._journal else ()
                 verify_archive(
-                    config, root, catalog, listing, verified, self._track_child, recent, self._host
+                    config, root, catalog, listing, verified, self._cancelled, recent, self._host
                 )
         except (errors.EtcdError, RemoteError, OSError) as error:
-            if not self._cancelled:  # `close` has already logged a cancellation
+            if not self._cancelled.is_set():  # `close` has already logged a cancellation
                 log.warning("Cannot verify backup %s: %s", manifest.id, error)
             self._error = error
 
@@ -171,22 +160,16 @@ class Verifier:
         self.state = structs.replace(self.state, attempted_id="", not_before=not_before)
 
 
-def remove_work_files(config: keeper_files.Config) -> None:
-    """Remove the working files of a verification, including one that was killed."""
-    verify.remove_directory(config.own_workdir / "proof")
-    shutil.rmtree(config.own_workdir / "proof-fetched", ignore_errors=True)
-
-
 def verify_backup(
     config: keeper_files.Config,
     catalog: Catalog,
     manifest: Manifest,
-    started: worker.Started | None = None,
+    cancelled: threading.Event | None = None,
     host: KeeperHost = REAL,
 ) -> Manifest:
     """Restore a backup into a temporary etcd, and record the result in its manifest.
 
-    `started` is called with the child process that does the work.
+    Setting `cancelled` stops the work.
 
     Raises:
         errors.EtcdError: the backup is bad, or the verification could not run.
@@ -194,15 +177,17 @@ def verify_backup(
     """
     began = host.clock.monotonic()
     try:
-        found = host.etcd.verify_backup(config, manifest, started)
+        found = host.etcd.verify_backup(config, manifest, cancelled)
     except VerificationError as error:
         with contextlib.suppress(RemoteError):  # The damage is the error to report.
             catalog.update_manifest(manifest.with_damage(error))
         raise
     finally:
-        remove_work_files(config)
+        worker.remove_work_files(config)
     verified = found.record(manifest, host.clock.time())
     catalog.update_manifest(verified)
+    if found.matched is False:
+        raise verify.dispute_error(manifest)
     log.info("Verified backup %s in %.1f s", manifest.id, host.clock.monotonic() - began)
     if not verified.compared:
         log.warning("Backup %s was only restored, and not compared with the members", manifest.id)
@@ -215,15 +200,15 @@ def verify_archive(
     catalog: Catalog,
     listing: Listing,
     manifest: Manifest,
-    started: worker.Started | None = None,
+    cancelled: threading.Event | None = None,
     recent: tuple[archive.Segment, ...] = (),
     host: KeeperHost = REAL,
 ) -> Manifest:
     """Roll the previous backup forward to a verified backup, and check that their data is equal.
 
-    `remote` is the root of the remote, and `listing` is the content of `catalog`. `started` is
-    called with the child process that does the work. Return `manifest`, marked if the archive
-    could be verified. The archive is listed only if this unit's `recent` uploads are not enough.
+    `remote` is the root of the remote, and `listing` is the content of `catalog`. Setting
+    `cancelled` stops the work. Return `manifest`, marked if the archive could be verified. The
+    archive is listed only if this unit's `recent` uploads are not enough.
 
     Raises:
         errors.EtcdError: the child process was killed.
@@ -248,14 +233,14 @@ def verify_archive(
         return manifest
     began = host.clock.monotonic()
     try:
-        host.etcd.verify_archive(config, plan, manifest, started)
+        host.etcd.verify_archive(config, plan, manifest, cancelled)
     except VerificationError as error:
         if set(plan.segments) <= set(recorded.list_segments(manifest.cluster_id)):
             raise
         gone = "segments were deleted, or expired under archive-retention, before being verified"
         raise InconclusiveError(gone) from error
     finally:
-        remove_work_files(config)
+        worker.remove_work_files(config)
     log.info(
         "Verified the archive up to %s in %.1f s", manifest.id, host.clock.monotonic() - began
     )

@@ -56,12 +56,9 @@ def test_compact_backup_is_small_and_complete(etcd, worn, s3, tmp_path):
     info = snapshot.verify(fetched.path)
     assert info.hashed and info.revision == manifest.revision == plain.revision
     with etcd.client() as client:
-        found = verify.verify_snapshot(
-            fetched.path,
-            tmp_path / "proof",
-            manifest,
-            cluster=lambda revision: client.hash_kv(etcd.endpoint, revision),
-        )
+        live = client.hash_kv(etcd.endpoint, manifest.revision)
+    found = verify.verify_snapshot(fetched.path, tmp_path / "proof", manifest)
+    found = verify.compare_hash(fetched.path, found, live)
     assert found.matched is True
 
     place = tmp_path / "restored"

@@ -92,12 +92,9 @@ def test_backup_is_listed_fetched_and_verified(etcd, any_remote, tmp_path):
 
     with etcd.client() as client:
         keys = client.count()
-        found = verify.verify_snapshot(
-            fetched.path,
-            tmp_path / "proof",
-            manifest,
-            cluster=lambda revision: client.hash_kv(etcd.endpoint, revision),
-        )
+        live = client.hash_kv(etcd.endpoint, manifest.revision)
+    found = verify.verify_snapshot(fetched.path, tmp_path / "proof", manifest)
+    found = verify.compare_hash(fetched.path, found, live)
     assert found.matched is True
     assert found.revision == manifest.revision
     assert found.keys == keys >= 300
@@ -120,7 +117,28 @@ def test_gzip_is_used_without_zstd(etcd, local, tmp_path, monkeypatch):
 
 def test_random_data_is_not_compressed(tmp_path):
     (tmp_path / "random").write_bytes(parts.os.urandom(2_000_000))
-    assert compression.choose(tmp_path / "random") == ""
+    assert compression.Compressor(tmp_path / "random").finish() is None
+    assert not (tmp_path / "packed").exists()
+
+
+def test_compression_follows_a_growing_file(tmp_path):
+    arriving, piece = tmp_path / "arriving", parts.os.urandom(1000) * 3000
+    with arriving.open("wb", buffering=0) as file:
+        compressor = compression.Compressor(arriving)
+        for _ in range(3):
+            file.write(piece)
+            compressor.feed()
+    whole = compression.digest(arriving.rename(tmp_path / "complete"))
+    assert compressor.finish() == compression.digest(compressor.target)
+    compression.check(compressor.target, "zstd", whole.size, whole.sha256)
+
+
+def test_upload_of_a_damaged_compressor_is_removed(etcd, local, tmp_path, monkeypatch):
+    fill(etcd, "damaged")
+    monkeypatch.setitem(compression._DECOMPRESS, "zstd", ("-q", "-c"))
+    with pytest.raises(RemoteError, match="damaged copy"):
+        take(etcd, local, tmp_path)
+    assert not [path for path in pathlib.Path(local.settings.path).rglob("*") if path.is_file()]
 
 
 @pytest.mark.slow
@@ -321,14 +339,14 @@ def test_verify_rejects_wrong_trailer_that_the_manifest_covers(backed, local, tm
     assert good.trailer_checked
     good.path.write_bytes(good.path.read_bytes()[:-4] + b"flaw")
     sha256 = compression.digest(good.path).sha256
-    packed = compression.compress(good.path, tmp_path / "packed", backed[0].compression, sha256)
+    packed = compression.Compressor(good.path).finish()
     manifest = replace(
         backed[0],
         sha256=sha256,
         stored_sha256=packed.sha256,
         stored_size=packed.size,
     )
-    Catalog(local, "other").publish(manifest, tmp_path / "packed")
+    Catalog(local, "other").publish(manifest, good.path.with_name("packed"))
 
     bad = fetch.fetch(fetch.source_of("other", manifest), tmp_path / "bad", local)
     with pytest.raises(VerificationError, match="expected sha256"):
@@ -341,8 +359,9 @@ def test_verify_rejects_snapshot_whose_hash_differs_from_cluster(etcd, backed, l
     with etcd.client() as client:
         real = client.hash_kv(etcd.endpoint, manifest.revision)
     false = type(real)(real.hash ^ 1, real.compact_revision, real.revision)
+    found = verify.verify_snapshot(fetched.path, tmp_path / "proof", manifest)
     with pytest.raises(VerificationError, match="does not match the cluster"):
-        verify.verify_snapshot(fetched.path, tmp_path / "proof", manifest, cluster=lambda _: false)
+        verify.compare_hash(fetched.path, found, false)
 
 
 @pytest.mark.slow

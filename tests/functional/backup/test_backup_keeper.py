@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import signal
 import subprocess
+import threading
 import time
 from unittest.mock import ANY
 
@@ -19,7 +20,7 @@ from backup.remote import error_map
 from backup.remote.error_map import RemoteError
 from backup.verify import InconclusiveError, VerificationError
 from keeper.backups import election, policy
-from keeper.backups.verifier import Verifier
+from machine import processes
 from support import keeper_config, waiting
 from support.any_record import replace
 from support.ports import closed_port
@@ -153,14 +154,16 @@ def test_failed_verification_is_reported(unit, monkeypatch):
 
 
 def test_stuck_verification_does_not_delay_backups(unit, etcd, monkeypatch):
-    hold, children = Verifier._track_child, list[subprocess.Popen[bytes]]()
+    start, children = processes.start, list[subprocess.Popen[bytes]]()
 
-    def stop(self: Verifier, child: subprocess.Popen[bytes]) -> None:
-        child.send_signal(signal.SIGSTOP)
-        children.append(child)
-        hold(self, child)
+    def start_stopped(*arguments, **options) -> subprocess.Popen[bytes]:
+        child = start(*arguments, **options)
+        if threading.current_thread().name == "verification" and "backup.worker" in child.args:
+            child.send_signal(signal.SIGSTOP)
+            children.append(child)
+        return child
 
-    monkeypatch.setattr(Verifier, "_track_child", stop)
+    monkeypatch.setattr(processes, "start", start_stopped)
     first = unit.until(lambda s: s.newest and children).newest
     for count in (2, 3):
         write(etcd, str(count))

@@ -71,7 +71,7 @@ def take_snapshot(member, root):
     origin = create.Origin("etcd/0", root)
     arguments = (reach(member), root / "backup", origin, 0.0, lambda: None, root / "lock", 0.0)
     with member.client() as client, create.stage_snapshot(client, *arguments) as staged:
-        packed = create.compress_snapshot(*staged, "gzip")
+        packed = create.compress_snapshot(*staged)
         return LocalStore(root).add(*packed, 3600)
 
 

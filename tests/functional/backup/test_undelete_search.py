@@ -80,7 +80,7 @@ class Cluster:
         root = self.site.folder / unit.replace("/", "-")
         where = (self.backups.cluster, root / "backup", create.Origin(unit, root))
         with create.stage_snapshot(self.client, *where, 0.0, print, root / "lock", 0.0) as staged:
-            LocalStore(root).add(*create.compress_snapshot(*staged, "gzip"), 3600.0)
+            LocalStore(root).add(*create.compress_snapshot(*staged), 3600.0)
         if unit != self.local.unit:
             self.local.others[unit] = LocalCatalog(unit, root).to_json()
 

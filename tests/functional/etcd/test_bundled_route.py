@@ -98,7 +98,8 @@ def test_backup_verifies_and_restores(old: etcd_cluster.Cluster, monkeypatch, tm
     node.stop()
 
     monkeypatch.setattr(service, "INSTALLED", ROUTE[-1])
-    verified = verify.verify_snapshot(taken, tmp_path / "verify", cluster=lambda _: expected)
+    verified = verify.verify_snapshot(taken, tmp_path / "verify")
+    verified = verify.compare_hash(taken, verified, expected)
     assert (verified.revision, verified.keys, verified.matched) == (revision, 2, True)
     old.nodes.clear()
     old.folder = tmp_path / "restored"

@@ -70,7 +70,7 @@ class Unit:
 
         catalog.publish = upload
         with self.reach.client() as client, pytest.MonkeyPatch.context() as patch:
-            patch.setattr(create.compression, "choose", lambda _: "")
+            patch.setattr(create.compression, "_MAX_RATIO", 0)
             origin = create.Origin("etcd/0", self.folder)
             options |= {"say": self.said.append, "lock": self.folder / "lock"}
             create.create_backup(
@@ -134,6 +134,55 @@ def test_backup_names_the_damaged_member_and_fails_only_if_it_is_the_source(clus
     assert good.verify(right).matched is True
     with pytest.raises(verify.VerificationError):
         odd.verify(bad)
+
+
+@pytest.mark.parametrize(("size", "reads"), [(1, 2), (3, 2), (5, 3)])
+def test_verification_makes_up_for_a_delayed_comparison(cluster, size, reads):
+    client = cluster.bootstrap(size).client(timeout=30)
+    client.compact([client.put("key", str(number)) for number in range(5)][2])
+    unit = Unit(cluster, cluster.nodes[0])
+    manifest = unit.back_up(comparison_delay=600)
+    assert manifest.awaits_comparison and count_reads(client) == 1
+    verified = unit.verify(manifest).record(manifest, 1)
+    assert verified.compared and not verified.awaits_comparison
+    client.compact(client.put("key", "later"))
+    assert unit.verify(verified).matched is True
+    assert count_reads(client) == reads
+
+
+def test_slow_backup_is_compared_after_the_delay(cluster):
+    cluster.bootstrap(1).client(timeout=30).put("key", "value")
+    manifest = Unit(cluster, cluster.nodes[0]).back_up(lambda: time.sleep(1), comparison_delay=1)
+    assert manifest.source_confirmed and not manifest.awaits_comparison
+
+
+def test_delayed_comparison_blames_only_a_backup_without_a_majority(cluster):
+    cluster.bootstrap(3).client(timeout=30).put("kept", member_faults.VALUE)
+    node = member_faults.follower(cluster)
+    member_faults.corrupt_value(cluster, node)
+    other, third = (each for each in cluster.nodes if each is not node)
+    cluster.client(timeout=30).move_leader(cluster.client(third).status().member_id)
+    odd, good = Unit(cluster, node), Unit(cluster, other)
+    bad, right = odd.back_up(comparison_delay=600), good.back_up(comparison_delay=600)
+    assert good.verify(right).matched is True  # Its first comparison is with the damaged member.
+    with pytest.raises(verify.VerificationError) as caught:
+        odd.verify(bad)
+
+    client = cluster.client(third, timeout=30)
+    client.compact(client.put("key", "later"))
+    with pytest.raises(verify.InconclusiveError):
+        odd.verify(bad).record(bad.with_damage(caught.value), 1)
+
+
+def test_delayed_comparison_does_not_accept_a_tie(cluster):
+    cluster.bootstrap(3).client(timeout=30).put("kept", member_faults.VALUE)
+    node = member_faults.follower(cluster)
+    member_faults.corrupt_value(cluster, node)
+    odd = Unit(cluster, node)
+    manifest = odd.back_up(comparison_delay=600)
+    member_faults.follower(cluster, but=node).stop()
+    recorded = odd.verify(manifest).record(manifest, 1)
+    assert recorded.is_disputed and not (recorded.verified_at or recorded.damage)
 
 
 def test_backup_is_compared_while_a_member_is_dead(cluster):

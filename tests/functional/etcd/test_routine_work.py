@@ -36,9 +36,8 @@ def verify_snapshot(cluster, node, path):
     """Verify a snapshot as the unit of a node would."""
     reach = worker.cluster_from_config(config_of(cluster, node))
     cluster_id = cluster.client(node).status().cluster_id
-    return verify.verify_snapshot(
-        path, cluster.folder / "verify", cluster=lambda at: reach.majority_hash(cluster_id, at)
-    )
+    found = verify.verify_snapshot(path, cluster.folder / "verify")
+    return verify.compare_hash(path, found, reach.majority_hash(cluster_id, found.revision))
 
 
 def test_routine_work_finds_damage_without_a_scan(cluster):

@@ -10,7 +10,6 @@ import dataclasses
 import functools
 import hashlib
 import math
-import types
 from typing import TYPE_CHECKING, Any
 
 from msgspec import structs
@@ -286,14 +285,16 @@ def create_backup(_: object, __: object, catalog: Catalog, *___: object, **given
     """Do what `create.create_backup` does."""
     world = CLOCK.world
     manifest, content = _take_snapshot()
-    comparison, snapshot = BackupComparison(0.0, 0.0, None), world.snapshots[manifest.id]
+    comparison, snapshot = BackupComparison(0.0, 0.0, lambda _: None), world.snapshots[manifest.id]
     if given.get("comparison_wait", math.inf):
-        idle = types.SimpleNamespace(running=False)
-        verdict = _compare_members(snapshot.state)
-        comparison._run = types.SimpleNamespace(task=idle, verdict=verdict)
+        comparison._verdict = verdict = _compare_members(snapshot.state)
+        comparison._starts_at = starts_at = (
+            math.inf if given.get("comparison_delay") else -math.inf
+        )
+        comparison._source = world.machine.app.machines.index(world.machine) + 1
         if not verdict.confirmed:
             world.tied.add(manifest.id)
-        if snapshot.damaged:
+        if snapshot.damaged and starts_at < 0:
             world.known_damaged.add(manifest.id)
     manifest = structs.replace(manifest, on_demand=given.get("on_demand", False))
     return catalog.publish(manifest, content, None, comparison.finish)
@@ -308,14 +309,29 @@ def back_up_stopped(_: object, __: object, catalog: Catalog, *___: object) -> Ma
     return create_backup(None, None, catalog, comparison_wait=0.0)
 
 
-def majority_hash(_: object, cluster_id: int, revision: int) -> HashKV | None:
+def majority_hash(
+    _: object, cluster_id: int, revision: int, source: int = 0, **__: object
+) -> HashKV | None:
     cluster = CLOCK.world.machine.app.cluster
     state = cluster.head.at(revision) if revision >= cluster.compacted else None
     usable = state and cluster.id == cluster_id and not cluster.blocked
-    return _compare_members(state).hash if usable else None
+    if not usable:
+        return None
+    voters = _members()
+    others = [each for each in voters if each.id != source][: len(voters) // 2]
+    witnesses = {_hash(state, each.name in cluster.damaged) for each in others}
+    if source and len(witnesses) == 1:
+        return witnesses.pop()
+    verdict = _compare_members(state)
+    if not verdict.confirmed:  # This may be the first comparison of an on-demand backup.
+        taken = CLOCK.world.snapshots.items()
+        CLOCK.world.tied.update(id_ for id_, s in taken if s.on_demand and s.state is state)
+    return verdict.hash
 
 
 # Reading and changing snapshots
+
+_VERIFY_BACKUP = verify.verify_backup
 
 
 def read(path: pathlib.Path) -> Snapshot:
@@ -355,19 +371,25 @@ def enable_auth(path: pathlib.Path) -> None:
 
 
 def verify_snapshot(
-    path: pathlib.Path,
-    _: object,
-    manifest: Manifest,
-    cluster: Callable = lambda _: None,
-    *__: object,
-    **___: object,
+    path: pathlib.Path, _: object, manifest: Manifest, *__: object, **___: object
 ) -> verify.Verification:
-    world, snapshot, expected = CLOCK.world, read(path), cluster(manifest.revision)
-    found = _hash(snapshot.state, snapshot.damaged)
-    if expected and expected != found:
+    snapshot = read(path)
+    hashed = _hash(snapshot.state, snapshot.damaged).hash
+    found = verify.Verification(manifest.revision, 1, hashed, -1, None, 1.0, 0)
+    return verify.compare_hash(path, found, manifest.agreed_hash)
+
+
+def verify_backup(
+    download: Callable, directory: pathlib.Path, manifest: Manifest, *others: Any
+) -> verify.Verification:
+    """Run the real verification, and judge its failure."""
+    world, download = CLOCK.world, functools.cache(download)
+    try:
+        return _VERIFY_BACKUP(download, directory, manifest, *others)
+    except verify.VerificationError as error:
         world.log(f"{manifest.id} fails verification")
+        snapshot = read(download().path)
         in_history = world.machine.app.cluster.head.at(manifest.revision) is snapshot.state
         if in_history and not snapshot.damaged:
-            raise Violation(f"a sound backup fails verification: {manifest.id}")
-        raise verify.VerificationError("the backup does not match the cluster's data")
-    return verify.Verification(manifest.revision, 1, found.hash, -1, expected and True, 1.0, 0)
+            raise Violation(f"a sound backup fails verification: {manifest.id}") from error
+        raise

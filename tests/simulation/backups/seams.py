@@ -172,6 +172,8 @@ def installed() -> Generator[pathlib.Path]:
         (create, "back_up_stopped", etcd.back_up_stopped),
         (DataRoot, "stamp", lambda _: etcd.HOST.etcd.read_stamp(CLOCK.world.machine.config)),
         (verify, "verify_snapshot", etcd.verify_snapshot),
+        (verify, "verify_backup", etcd.verify_backup),
+        (verify.kv_hash, "matches_hash", _nothing),
         (snapshot, "revision", lambda path: etcd.read(path).state.revision),
         (restore_source, "check_unit_is_up", _nothing),
         (client_keys, "in_file", lambda *_: True),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gzip
 import hashlib
 import tempfile
 import threading
@@ -11,7 +12,7 @@ from typing import Any
 import pytest
 
 import errors
-from backup import create
+from backup import create, worker
 from backup.catalog import compression
 from backup.remote import error_map
 from backup.remote.error_map import RemoteError
@@ -19,6 +20,7 @@ from cluster.model.view import Member
 from etcd.client import responses
 from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import Stamp
+from fuzzing import targets
 from machine import processes
 from support import memory_store
 
@@ -30,13 +32,13 @@ def back_up(tmp_path, monkeypatch, cluster_ids, members=()):
     the snapshot.
     """
     DataRoot(tmp_path, owner=None).create_current(Stamp("new", 2, None))
-    (taken := tmp_path / "snapshot.db").write_bytes(b"pages")
-    sha256 = hashlib.sha256(b"pages").hexdigest()
-    facts = create._Facts(5, 9, "", "", 1, 0)
-    found = (responses.Download(taken, 5, sha256, 1.0), facts)
+    taken = tmp_path / "snapshot.db"
+    content = gzip.decompress((targets.SEEDS / "snapshot.gz").read_bytes())
+    sha256 = hashlib.sha256(content).hexdigest()
+    found = responses.Download(taken, taken.write_bytes(content), sha256, 1.0)
     monkeypatch.setattr(create, "_snapshot", lambda *_: found)
     statuses = (
-        types.SimpleNamespace(db_size=5, cluster_id=each, raft_applied=1, version="3.5.35")
+        types.SimpleNamespace(db_size=5, cluster_id=each, endpoint="here", version="3.5.35")
         for each in cluster_ids
     )
     client = types.SimpleNamespace(
@@ -45,7 +47,7 @@ def back_up(tmp_path, monkeypatch, cluster_ids, members=()):
     folder = memory_store.folder(memory_store.Store())
     made = create.create_backup(
         client,
-        types.SimpleNamespace(local="here"),
+        worker.Cluster(("here",), "here", None),
         folder,
         tmp_path / "work",
         create.Origin("etcd/0", tmp_path),
@@ -85,7 +87,7 @@ def test_killed_compressor_is_not_reported_as_damaged_file(tmp_path, monkeypatch
     monkeypatch.setattr(processes, "WORKER", "")  # only this user can run the script
     (tmp_path / "snapshot.db").write_bytes(b"pages")
     with pytest.raises(RemoteError, match="signal 9") as caught:
-        compression.compress(tmp_path / "snapshot.db", tmp_path / "packed", "zstd", "")
+        compression.Compressor(tmp_path / "snapshot.db").finish()
     assert caught.value.kind is error_map.Kind.OTHER
 
 

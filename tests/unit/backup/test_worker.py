@@ -4,20 +4,18 @@ from __future__ import annotations
 
 import concurrent.futures
 import contextlib
+import functools
 import os
-import pathlib
+import signal
 import time
 import types
 
 import pytest
-from msgspec import structs
 
 from backup import verify, worker
-from backup.verify import Verification, VerificationLimits
 from etcd.client.snapshot_stream import _STRIDE, limit_rate
 from machine import processes
-from support import memory_store
-from tls import pem_files
+from support import keeper_config, memory_store
 
 
 @pytest.fixture
@@ -48,9 +46,9 @@ def test_stream_does_not_burst_after_a_stall(clock):
 def test_backup_without_a_recorded_hash_is_compared_with_the_members(tmp_path, monkeypatch):
     compared = []
 
-    def compare(*given, **_):
-        compared.append(given[3](10))
-        return Verification(10, 1, 1, -1, matched=None, seconds=1.0, memory=0)
+    def compare(_, found, live):
+        compared.append(live)
+        return found
 
     members = types.SimpleNamespace(cluster_id=7)
     online = contextlib.nullcontext(types.SimpleNamespace(status=lambda _: members))
@@ -59,31 +57,40 @@ def test_backup_without_a_recorded_hash_is_compared_with_the_members(tmp_path, m
     )
     monkeypatch.setattr(worker.Cluster, "client", lambda _: online)
     monkeypatch.setattr(worker.os, "nice", lambda _: None)
-    monkeypatch.setattr(verify, "verify_snapshot", compare)
+    monkeypatch.setattr(verify, "compare_hash", compare)
+    monkeypatch.setattr(verify, "verify_snapshot", lambda *_, **__: None)
+    monkeypatch.setattr(worker, "_run", lambda work, *_: work())
     monkeypatch.setattr(worker, "_fetch", lambda *_: worker.fetch.Fetched(tmp_path, 1, ""))
     manifest = memory_store.add(memory_store.Store(), 0, 10, size=8 << 30, cluster_id=7)
-    request = {"work": "prove", "path": str(tmp_path), "tls": ("", "", ""), "local": "here"}
-    request |= {"endpoints": (), "directory": "", "manifest": manifest.to_json()}
-    worker._work({**request, "limits": structs.asdict(VerificationLimits())}, lambda _: None)
-    assert compared == [("here", 10)]
+    config = keeper_config.build(folder=tmp_path)
+    worker.verify_backup(config, manifest)
+    assert compared == [(config.local, 10)]
     assert worker.copy_hashes.estimate_timeout([manifest]) > 8192 / 3  # MiB/s on a busy host
 
 
 @pytest.mark.skipif(not processes._AUTOGROUP.exists(), reason="this kernel weighs no sessions")
 def test_child_session_inherits_niceness(tmp_path):
     """A thread stands in for the keeper: Linux keeps a niceness per thread."""
-    seen: list[int] = []
-
-    def inspect(child) -> None:
-        """Inspect the child while it waits for its request."""
-        session, deadline = pathlib.Path(f"/proc/{child.pid}/autogroup"), time.monotonic() + 60
-        while session.read_text().endswith(" 0\n") and time.monotonic() < deadline:
-            time.sleep(0.02)
-        seen.append(int(session.read_text().split()[-1]))
-        child.kill()
-
-    nowhere = worker.Cluster((), "", pem_files.TLSFiles(tmp_path, tmp_path, tmp_path))
     with concurrent.futures.ThreadPoolExecutor(1) as keeper:
         nice = keeper.submit(os.nice, 3).result()
-        keeper.submit(worker._child, {}, nowhere, 60.0, started=inspect).result()
-    assert seen == [nice]
+        session = keeper.submit(worker._run, processes._AUTOGROUP.read_text, 60.0).result()
+    assert int(session.split()[-1]) == nice
+
+
+@pytest.mark.parametrize(
+    ("work", "cause"),
+    [
+        (functools.partial(open, "/missing"), "No such file"),
+        (functools.partial(signal.raise_signal, signal.SIGKILL), "killed by signal 9"),
+        (functools.partial(int, "bug"), "failed"),
+    ],
+)
+def test_failure_of_the_child_is_inconclusive(work, cause):
+    with pytest.raises(verify.InconclusiveError, match=cause):
+        worker._run(work, 60.0)
+
+
+def test_child_is_killed_at_its_timeout(monkeypatch):
+    monkeypatch.setattr(worker, "_GRACE", 0)
+    with pytest.raises(verify.InconclusiveError, match="took more than"):
+        worker._run(functools.partial(time.sleep, 600), 0.1)

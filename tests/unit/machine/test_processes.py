@@ -19,7 +19,6 @@ from hook.lifecycle import admin_command, removal
 from hook.lifecycle.admin_command import AdminConfig
 from keeper import systemd_unit
 from machine import juju_exec, processes, systemd, users
-from tls import pem_files
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 TYPES = {"CompletedProcess", "Popen", "SubprocessError", "CalledProcessError", "TimeoutExpired"}
@@ -119,11 +118,7 @@ def test_hook_tool_is_found_on_the_path_of_the_hook(trap_marker):
 
 
 def test_backup_worker_ignores_caller_modules(trap_marker):
-    cluster = worker.Cluster(
-        (), "https://127.0.0.1:1", pem_files.TLSFiles(*[pathlib.Path("/no")] * 3)
-    )
-    result = worker._child({"work": "nothing", "path": "/no"}, cluster, 30)
-    assert "error" in result and not trap_marker.exists()
+    assert worker._run(os.getcwd, 30) == "/" and not trap_marker.exists()
 
 
 def test_peer_transfer_ignores_caller_modules(trap_marker):

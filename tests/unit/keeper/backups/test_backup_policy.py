@@ -17,10 +17,10 @@ from support.any_record import replace
 NOW = time.time()
 
 
-def decide(age: float, interval: float = 30.0, **changes) -> policy.Step:
+def decide(age: float, interval: float = 30.0, older=(), **changes) -> policy.Step:
     """Return the elected unit's step after a listing with one unverified backup of this age."""
     config = keeper_config.build(interval=interval)
-    listing = Listing((memory_store.manifest(NOW - age, 5),))
+    listing = Listing((memory_store.manifest(NOW - age, 5), *older))
     stored = assess(Stored("here", listing, has_keys=False), config.claimant, 7)
     poll, done = Poll(7, 9, "3.5.16", elected=True), (policy.ListFolder, policy.Supervise)
     view = BackupView(NOW, config, poll, stored, Status(), done=done)
@@ -38,3 +38,12 @@ def test_frequent_backup_is_compared_only_if_it_can_be_verified(interval, delay,
 @pytest.mark.parametrize(("ago", "step"), [(59, policy.Wait), (61, policy.Verify)])
 def test_verification_waits_for_a_compared_backup(ago, step):
     assert isinstance(decide(1, timers=Timers(uncompared_at=NOW - ago)), step)
+
+
+@pytest.mark.parametrize(
+    ("age", "changes", "first"),
+    [(60, {}, True), (3601, {}, False), (60, {"verified_at": NOW}, False)],
+)
+def test_backup_that_awaits_its_comparison_is_verified_before_a_newer_one(age, changes, first):
+    older = replace(memory_store.manifest(NOW - age, 4), source_member=1, **changes)
+    assert decide(1, older=[older]).backup.revision == (4 if first else 5)

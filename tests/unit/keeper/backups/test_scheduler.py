@@ -150,7 +150,7 @@ def test_lost_election_cancels_verification(unit, caplog):
     write(unit, 2)
     unit.etcd.held = False
     unit.advance(60)
-    assert [child.killed.is_set() for child in unit.children] == [True]
+    assert [each.is_set() for each in unit.cancellations] == [True]
     assert "Cannot verify" not in caplog.text, "nothing failed"
     unit.endless, unit.etcd.held = False, True
     assert unit.advance(180).verified_id == unit.backups[0].id, "a cancellation causes no backoff"
@@ -162,9 +162,9 @@ def test_verification_is_cancelled_if_backup_needs_its_disk_space(unit, monkeypa
     unit.endless = True
     write(unit, 1)
     unit.advance(1200)
-    assert not unit.children[0].killed.is_set()
+    assert not unit.cancellations[0].is_set()
     assert "not enough disk space" in write(unit, 1).inconclusive_error
-    assert unit.children[0].killed.is_set() and len(unit.backups) == 3
+    assert unit.cancellations[0].is_set() and len(unit.backups) == 3
 
 
 @pytest.mark.parametrize("archived", [0.0, 1.0])

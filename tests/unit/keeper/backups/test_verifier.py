@@ -6,7 +6,6 @@ import hashlib
 import time
 
 import pytest
-from msgspec import structs
 
 from backup import schedule, worker
 from backup.pitr import archive
@@ -42,13 +41,13 @@ def test_timeout_scales_with_backup_size(store, tmp_path, monkeypatch: pytest.Mo
     """Otherwise no large backup is verified, and `recover-total-loss` has nothing to restore."""
     manifest = memory_store.add(store, 0, 30, verified_at=None, size=8 * 10**9)
     given = []
-    found = structs.asdict(Verification(30, 1, 5, 1, matched=True, seconds=1.0, memory=0))
-    monkeypatch.setattr(worker, "_child", lambda *args, **_: given.append(args) or found)
+    found = Verification(30, 1, 5, 1, matched=True, seconds=1.0, memory=0)
+    monkeypatch.setattr(worker, "_run", lambda *args, **_: given.append(args) or found)
     config = keeper_config.build(folder=tmp_path)
     verifier.verify_backup(config, memory_store.folder(store), manifest)
-    ((request, _, seconds),) = given
+    ((work, seconds, _),) = given
     least = 6 * manifest.size / snapshot.SLOW_DISK
-    assert request["limits"]["seconds"] > least
+    assert work.args[-1].seconds > least
     assert seconds > least + manifest.size / 100_000, "a slow download may take a day"
 
 
@@ -59,7 +58,7 @@ def test_archive_timeout_covers_base_download(store, tmp_path, monkeypatch: pyte
     segment = archive.Segment(7, 11, 30, now - 86400, now, "0" * 32)
     store.child("here/archive").put_bytes(segment.name, b"changes")
     given = []
-    monkeypatch.setattr(worker, "_child", lambda *args, **_: given.append(args[2]) or {})
+    monkeypatch.setattr(worker, "_run", lambda *args, **_: given.append(args[1]))
     config = keeper_config.build(folder=tmp_path, archive_interval=10.0, interval=86400.0)
     folder = memory_store.folder(store)
     assert verifier.verify_archive(
