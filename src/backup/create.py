@@ -35,7 +35,6 @@ from backup.catalog.manifest import Manifest
 from backup.catalog.repository import Catalog
 from backup.comparison import BackupComparison
 from cluster.model import versions
-from cluster.model.view import Member
 from etcd.changelog import auth, last_write
 from etcd.client import responses, snapshot_pace
 from etcd.client.api import Client
@@ -44,7 +43,7 @@ from etcd.datadir import inspection
 from etcd.datadir.stamp import Stamp
 from etcd.offline import snapshot as etcd_snapshot
 from etcd.server import service
-from etcd.storage import bbolt, bbolt_compact, bbolt_writer
+from etcd.storage import bbolt, bbolt_writer
 from etcd.storage.bbolt import FormatError
 from machine import files, untrusted, waiting
 
@@ -112,20 +111,6 @@ def snapshot_lock(wait: float = 0.0, path: pathlib.Path = LOCK) -> Generator[Non
                 "this member is being defragmented. Try again when that has finished"
             )
         yield
-
-
-def local_member_lock(
-    name: str, wait: float = 0.0
-) -> Callable[[Member], contextlib.AbstractContextManager[bool]]:
-    """Return a function that keeps backups from taking a snapshot of this unit's member.
-
-    `name` is the name of this unit's member. The returned function takes a member and returns a
-    context manager. For this unit's member, that is `member_lock`. For any other member, the
-    context manager locks nothing and yields True. `wait` is in seconds, as for `member_lock`.
-    """
-    return lambda member: (
-        member_lock(LOCK, wait) if member.name == name else contextlib.nullcontext(True)
-    )
 
 
 def _try_lock(file: int, shared: bool = False) -> bool:
@@ -202,7 +187,7 @@ def create_backup(
             say(f"The backup is not compressed or compacted, because {no_room}")
         elif compact:
             manifest = structs.replace(manifest, full_size=manifest.size)
-            manifest, path = _without_free_pages(manifest, path, say)
+            manifest = _remove_free_pages(manifest, path, say)
         comparison.provide(path)
         if not no_room:
             manifest, path = _compress(manifest, path, compressor or Compressor(path))
@@ -506,26 +491,27 @@ def _await_compaction(client: Client) -> None:
     waiting.wait_until(has_settled, _COMPACTION_WAIT, interval=2.0)
 
 
-def _without_free_pages(
+def _remove_free_pages(
     manifest: Manifest, path: pathlib.Path, say: Callable[[str], None]
-) -> tuple[Manifest, pathlib.Path]:
-    """Return the manifest and the file of a copy of the snapshot without free pages.
+) -> Manifest:
+    """Replace a snapshot with a copy that has no free pages, and return its manifest.
 
-    Return the original snapshot if the copy fails, or if its data differs from the original's.
+    Keep the original if the copy fails, is no smaller, or has different data.
     """
     live = path.with_name("live.db")
     try:
-        size, sha256 = bbolt_compact.copy_live_pages(path, live)
+        size, sha256 = bbolt_writer.copy_rows(path, live)
         if etcd_snapshot.check_pages(live) != etcd_snapshot.check_pages(path):
             raise errors.BadHashError(
                 "the data in the copy has a different checksum than the original"
             )
     except (FormatError, errors.EtcdError) as error:
-        live.unlink(missing_ok=True)
         say(f"Could not remove the database's free pages, so the backup includes them: {error}")
-        return manifest, path
-    path.unlink()
-    manifest = structs.replace(
-        manifest, size=size, sha256=sha256, stored_size=size, stored_sha256=sha256
-    )
-    return manifest, live
+    else:
+        if size < manifest.size:
+            live.replace(path)
+            return structs.replace(
+                manifest, size=size, sha256=sha256, stored_size=size, stored_sha256=sha256
+            )
+    live.unlink(missing_ok=True)
+    return manifest

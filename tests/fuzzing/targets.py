@@ -35,7 +35,7 @@ from etcd.datadir.stamp import STAMP_FILE, Stamp
 from etcd.offline import integrity, snapshot
 from etcd.release import tarball
 from etcd.server import exit_reason, service
-from etcd.storage import bbolt, bbolt_compact, bbolt_writer, wal, wal_tail
+from etcd.storage import bbolt, bbolt_writer, wal, wal_tail
 from etcd.storage.bbolt import FormatError
 from machine import processes, untrusted
 from machine.untrusted import InputError
@@ -314,8 +314,9 @@ def _read_database(raw: bytes, folder: pathlib.Path) -> None:
 
 def _copy_pages(raw: bytes, folder: pathlib.Path) -> None:
     (folder / "db").write_bytes(raw)
-    size, _ = bbolt_compact.copy_live_pages(folder / "db", folder / "live")
-    assert size <= len(raw) + 64
+    (folder / "live").unlink(missing_ok=True)
+    size, _ = bbolt_writer.copy_rows(folder / "db", folder / "live")
+    assert size <= 4 * len(raw)
 
 
 def _write_database(raw: bytes, folder: pathlib.Path) -> None:

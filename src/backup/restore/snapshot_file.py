@@ -10,7 +10,6 @@ If the database is in a member's data directory, `verify` also applies the write
 from __future__ import annotations
 
 import contextlib
-import hashlib
 import itertools
 import json
 import logging
@@ -42,7 +41,6 @@ log = logging.getLogger(__name__)
 _MAX_CANDIDATES = 100  # databases and archives in a folder
 _MAX_FOLDER_DEPTH = 32
 _BASE_TIMEOUT = 120.0  # seconds
-_CHUNK = 1 << 20
 _MAX_EXAMINED = 1000  # entries of a folder in which to look for files to suggest
 
 
@@ -135,17 +133,14 @@ def _cut_extra_bytes(path: pathlib.Path) -> int:
             size = database.meta.size
     except (bbolt.FormatError, OSError):
         return 0  # `snapshot.verify` explains it.
-    extra = path.stat().st_size - size - snapshot_hash.TRAILER
-    with path.open("r+b") as file:
+    end = size + snapshot_hash.TRAILER
+    extra = path.stat().st_size - end
+    with path.open("rb") as file:
         trailer = os.pread(file.fileno(), snapshot_hash.TRAILER, size)
-        if extra <= 0 or not any(trailer):  # A member's database file continues with zeros.
-            return 0
-        digest = hashlib.sha256()
-        while block := file.read(min(_CHUNK, size - file.tell())):
-            digest.update(block)
-        if digest.digest() != trailer:
-            return 0
-        file.truncate(size + snapshot_hash.TRAILER)
+    # A member's database file continues with zeros.
+    if extra <= 0 or not any(trailer) or not snapshot_hash.digest(path, end).trailer_matches:
+        return 0
+    os.truncate(path, end)
     return extra
 
 

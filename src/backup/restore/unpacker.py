@@ -39,7 +39,6 @@ from typing import IO, TYPE_CHECKING, Any, cast
 import msgspec
 from msgspec import structs
 
-import background
 import errors
 from backup.restore import wrong_file
 from etcd.storage import bbolt
@@ -243,10 +242,10 @@ class _Reader:
             pass
 
 
-class _ZipSource(io.BufferedReader):
-    """A zip file that rejects very large reads, to limit memory use.
+class _InputFile(io.BufferedReader):
+    """A file on the disk that rejects very large reads, to limit memory use.
 
-    `zipfile` loads the archive's whole directory with a single read.
+    `zipfile` loads an archive's whole directory with a single read.
     """
 
     def read(self, size: int | None = -1, /) -> bytes:
@@ -282,7 +281,7 @@ class _Search:
     def scan_file(self, descriptor: int, name: str) -> None:
         """Search an open regular file."""
         self._archived = self._archived or bool(name)
-        with _ZipSource(io.FileIO(descriptor, closefd=False)) as file:
+        with _InputFile(io.FileIO(descriptor, closefd=False)) as file:
             self._scan(file, name, 0)
 
     def result(self) -> ExtractedDatabase:
@@ -334,13 +333,40 @@ class _Search:
                 self._take_database(reader, name, depth)
             elif kind == "tar":
                 self._scan_tar(reader, name, depth)
-            elif kind == "zip" and isinstance(source, _ZipSource):
-                self._scan_zip(source, name, depth)
-            elif kind == "zip":
-                self._scan_nested_zip(reader, name, depth)
-            else:
-                with _decompressed(kind, reader) as inner:
+            elif kind in _DECOMPRESSORS:
+                with _DECOMPRESSORS[kind](reader) as inner:
                     self._scan(inner, name, depth + 1)
+            else:
+                with self._as_file(source, reader, depth) as file:
+                    (self._scan_zip if kind == "zip" else self._scan_zstd)(file, name, depth)
+
+    @contextlib.contextmanager
+    def _as_file(self, source: IO[bytes], reader: _Reader, depth: int) -> Generator[_InputFile]:
+        """Yield a stream as a file, which `zipfile` and `zstd` need."""
+        if isinstance(source, _InputFile):
+            yield source
+            return
+        path = self._directory / f"nested-{depth}"
+        self._write(reader, path)
+        with _InputFile(io.FileIO(path)) as file:
+            yield file
+        self._discard(path)
+
+    def _scan_zstd(self, file: _InputFile, name: str, depth: int) -> None:
+        """Search the output of the `zstd` program. Python has no zstd module before 3.14."""
+        if (program := processes.which("zstd")) is None:
+            raise UnpackError(
+                UnpackReason.UNSUPPORTED,
+                "zstd is not installed on this unit. Run `sudo apt install zstd` there",
+            )
+        os.lseek(file.fileno(), 0, os.SEEK_SET)
+        command = [str(program), "-q", "-d", "-c"]
+        with processes.start(command, stdin=file.fileno(), stdout=processes.PIPE) as process:
+            output = cast("IO[bytes]", process.stdout)
+            self._scan(output, name, depth + 1)
+            # The search stops early in a file that is of no interest.
+            if not output.read(1) and process.wait(_ZSTD_EXIT):
+                raise ValueError("zstd cannot decompress it")
 
     def _scan_tar(self, reader: _Reader, name: str, depth: int) -> None:
         reader.ceiling = _MAX_TAR_HEADER
@@ -358,7 +384,7 @@ class _Search:
         reader.ceiling = None
         reader.drain()
 
-    def _scan_zip(self, file: _ZipSource, name: str, depth: int) -> None:
+    def _scan_zip(self, file: _InputFile, name: str, depth: int) -> None:
         with zipfile.ZipFile(file) as archive:
             for member in archive.infolist():
                 inner_name = self._enter(name, member.filename)
@@ -381,14 +407,6 @@ class _Search:
                 UnpackReason.UNSUPPORTED,
                 f"{self._label} {what}. Extract the snapshot yourself first",
             )
-
-    def _scan_nested_zip(self, reader: _Reader, name: str, depth: int) -> None:
-        """Copy a zip file to the disk first, because its directory is at its end."""
-        path = self._directory / f"nested-{depth}.zip"
-        self._write(reader, path)
-        with _ZipSource(io.FileIO(path)) as file:
-            self._scan_zip(file, name, depth)
-        self._discard(path)
 
     def _take_database(self, reader: _Reader, name: str, depth: int) -> None:
         if len(self.databases) > 1:  # the search has failed, so only collect names for the error
@@ -517,61 +535,6 @@ def _is_foreign(path: pathlib.Path) -> bool:
             return file.bucket(b"key") is None or file.bucket(b"meta") is None
     except FormatError:
         return False
-
-
-def _decompressed(kind: str, reader: _Reader) -> contextlib.AbstractContextManager[IO[bytes]]:
-    if kind == "zstd":
-        return contextlib.closing(cast("IO[bytes]", _Zstd(reader)))
-    return _DECOMPRESSORS[kind](reader)
-
-
-class _Zstd:
-    """The output of the `zstd` program for a stream. Python has no zstd module before 3.14."""
-
-    def __init__(self, reader: _Reader) -> None:
-        program = processes.which("zstd")
-        if program is None:
-            raise UnpackError(
-                UnpackReason.UNSUPPORTED,
-                "zstd is not installed on this unit. Run `sudo apt install zstd` there",
-            )
-        self._process = processes.start(
-            [str(program), "-q", "-d", "-c"], stdin=processes.PIPE, stdout=processes.PIPE
-        )
-        self._output = cast("IO[bytes]", self._process.stdout)
-        self._input_error: Exception | None = None
-        self._feeder = background.Task("zstd-input")
-        self._feeder.start(lambda: self._feed(reader), on_error=self._abort)
-
-    def _abort(self, message: str) -> None:
-        self._input_error = OSError(message)
-        self._process.kill()
-
-    def _feed(self, reader: _Reader) -> None:
-        try:
-            with cast("IO[bytes]", self._process.stdin) as pipe:
-                while block := reader.read():
-                    pipe.write(block)
-        except BrokenPipeError:
-            pass  # zstd has exited, and `read` reports why
-        except Exception as error:  # `read` raises it in the main thread
-            self._input_error = error
-
-    def read(self, size: int) -> bytes:
-        block = self._output.read(size)
-        if len(block) < size:
-            self._feeder.wait()
-            if self._input_error is not None:
-                raise self._input_error
-            if self._process.wait(_ZSTD_EXIT):
-                raise ValueError("zstd cannot decompress it")
-        return block
-
-    def close(self) -> None:
-        self._process.kill()
-        self._process.wait()
-        self._feeder.wait()
-        self._output.close()
 
 
 def _confine(room: int, user: Sequence[int] | None) -> None:

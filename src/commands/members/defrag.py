@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 
 from backup import create
+from cluster.model.view import Member
 from commands.framework import registry
 from commands.framework.host import Host
 from commands.framework.result import CommandResult
@@ -23,8 +24,13 @@ def defrag(host: Host, member: str) -> CommandResult:
     local = host.config.member
     root = service.configured_data_root()
     free = {local: DataRoot(root).free_bytes()} if root else {}
-    # A backup may be reading from this unit's member.
-    lock = create.local_member_lock(local, compact_defrag.SNAPSHOT_WAIT)
+
+    def lock(each: Member) -> contextlib.AbstractContextManager[bool]:
+        if each.name != local:
+            return contextlib.nullcontext(True)
+        # A backup may be reading from this unit's member.
+        return create.member_lock(create.LOCK, compact_defrag.SNAPSHOT_WAIT)
+
     balancer = ""
     if host.in_action and drain.is_balanced():
         balancer = (

@@ -34,23 +34,18 @@ if TYPE_CHECKING:
     import pathlib
     from collections.abc import Iterable
 
-_TIMEOUT = 600.0  # seconds
+_TIMEOUT = 600.0  # seconds to start, and again for the snapshot, besides reading and writing
 _RECOVERY_MARGIN = 0  # A recovery may use the whole disk, because it is the last resort.
 
 
 def salvage(
-    data_dir: pathlib.Path,
-    workdir: pathlib.Path,
-    timeout: float = _TIMEOUT,
-    *,
-    allow_damaged_log: bool = False,
+    data_dir: pathlib.Path, workdir: pathlib.Path, *, allow_damaged_log: bool = False
 ) -> SnapshotInfo:
     """Make a snapshot of a stopped member's data, including its WAL. The data is only read.
 
     Args:
         data_dir: the member's `--data-dir`. etcd must not be running on it.
         workdir: the directory for the result, `salvage.db`. It needs space for two copies.
-        timeout: see `apply_tail`.
         allow_damaged_log: if the WAL is damaged or missing, use only as much of it as can be read.
             That loses the writes which are only in the rest of the WAL.
 
@@ -85,7 +80,7 @@ def salvage(
             and (tail.problem is not LogProblem.BROKEN or integrity.is_wal_damaged(copy))
         ):
             raise errors.DataError(f"Cannot recover the data in {data_dir}: {tail.problem.value}")
-        return apply_tail(info, tail, target, timeout)
+        return apply_tail(info, tail, target)
     finally:
         shutil.rmtree(copy, ignore_errors=True)
 
@@ -113,14 +108,11 @@ def read_tail(database: pathlib.Path, logs: list[pathlib.Path]) -> Tail:
         return wal_tail.read(logs, bbolt.applied_index(file))
 
 
-def apply_tail(
-    database: SnapshotInfo, tail: Tail, target: pathlib.Path, timeout: float = _TIMEOUT
-) -> SnapshotInfo:
+def apply_tail(database: SnapshotInfo, tail: Tail, target: pathlib.Path) -> SnapshotInfo:
     """Apply the tail of a WAL to a database, and save the result as a snapshot.
 
     `database` is a private, verified copy, which this function consumes. `target` must be in a
-    private directory on the same file system. The temporary etcd has `timeout` seconds to start,
-    and again for the snapshot. Time for reading and writing the database is added.
+    private directory on the same file system.
 
     Raises:
         errors.EtcdError: the requests cannot be applied.
@@ -136,7 +128,7 @@ def apply_tail(
     folder.mkdir(mode=0o700)
     try:
         with progress.phase("Applying the write-ahead log"):
-            timeout += 2 * database.size / snapshot.SLOW_DISK
+            timeout = _TIMEOUT + 2 * database.size / snapshot.SLOW_DISK
             _run_requests(database.path, tail, folder / "etcd", target, timeout)
     except TemporaryEtcdError as error:
         raise errors.DataError(f"etcd cannot start on a copy of the data: {error}") from error

@@ -11,7 +11,7 @@ import os
 import shutil
 import subprocess
 import time
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 
@@ -22,7 +22,6 @@ from cluster.model import versions
 from etcd.server import service, temporary
 from etcd.storage import bbolt, bbolt_writer, snapshot_hash
 from etcd.storage.bbolt import FormatError
-from etcd.storage.snapshot_hash import SnapshotHasher
 from machine import files, processes, untrusted
 from machine.untrusted import InputError
 
@@ -98,37 +97,34 @@ def verify(
         errors.SnapshotError: the file cannot be restored. The message is for the operator.
     """
     size = _stat(path).st_size
-    with open_database(path) as file:
-        if size < file.meta.size:
-            raise errors.SnapshotError(
-                f"{path} is truncated: it has {size} bytes, but should have at least "
-                f"{file.meta.size}"
-            )
-        hashed = snapshot_hash.has_trailer(size)
-        extra = size - file.meta.size - snapshot_hash.TRAILER
-        if not hashed and size % snapshot_hash.BLOCK and extra > 0:
-            raise errors.SnapshotError(
-                f"{path} is damaged: it is {extra} bytes too long for a snapshot, and has no "
-                "valid hash. A terminal or a transfer in text mode may have changed it. Copy the "
-                "original again with juju scp"
-            )
-        if not hashed and size % snapshot_hash.BLOCK:
-            raise errors.SnapshotError(
-                f"{path} is truncated: the SHA-256 at its end is incomplete"
-            )
-        # The SHA-256 and the page check each read the whole file, so run them at the same time.
-        with concurrent.futures.ThreadPoolExecutor(1) as pool:
-            digest = pool.submit(lambda: sha256 or _hash(path, size, hashed))
-            try:
-                facts = _read_facts(path, file)
-                _check_version(path, facts, binary_version or service.version(), empty, awaited)
-                check_pages(path)
-            except errors.EtcdError as error:
-                digest.result()  # Raises if the hash is wrong, which explains the damage better.
-                if hashed or not isinstance(error, errors.BadHashError | errors.ForeignFileError):
-                    raise
-                # A file without a hash may have been copied while etcd was writing to it.
-                raise errors.BadHashError(_INCOMPLETE_DATABASE.format(path=path)) from error
+    if size < (needed := database_size(path)):
+        raise errors.SnapshotError(
+            f"{path} is truncated: it has {size} bytes, but should have at least {needed}"
+        )
+    hashed = snapshot_hash.has_trailer(size)
+    extra = size - needed - snapshot_hash.TRAILER
+    if not hashed and size % snapshot_hash.BLOCK and extra > 0:
+        raise errors.SnapshotError(
+            f"{path} is damaged: it is {extra} bytes too long for a snapshot, and has no valid "
+            "hash. A terminal or a transfer in text mode may have changed it. Copy the original "
+            "again with juju scp"
+        )
+    if not hashed and size % snapshot_hash.BLOCK:
+        raise errors.SnapshotError(f"{path} is truncated: the SHA-256 at its end is incomplete")
+    # The SHA-256 and the page check each read the whole file, so run them at the same time.
+    with concurrent.futures.ThreadPoolExecutor(1) as pool:
+        digest = pool.submit(lambda: sha256 or _hash(path, hashed))
+        try:
+            check_version(path, binary_version, empty=empty, awaited=awaited)
+            with open_database(path) as file:
+                found, extra_state = bbolt.revision(file), read_extra_state(file)
+            check_pages(path)
+        except errors.EtcdError as error:
+            digest.result()  # Raises if the hash is wrong, which explains the damage better.
+            if hashed or not isinstance(error, errors.BadHashError | errors.ForeignFileError):
+                raise
+            # A file without a hash may have been copied while etcd was writing to it.
+            raise errors.BadHashError(_INCOMPLETE_DATABASE.format(path=path)) from error
     if not hashed and not allow_missing_hash:
         raise errors.BadHashError(
             f"{path} has no trailing hash, which every etcd snapshot ends with. The file is "
@@ -136,7 +132,7 @@ def verify(
             "If you can, give that member's whole data directory. To restore the file anyway, add "
             "`allow-missing-hash=true`"
         )
-    return SnapshotInfo(path, size, digest.result(), facts.revision, hashed, facts.extra_state)
+    return SnapshotInfo(path, size, digest.result(), found, hashed, extra_state)
 
 
 def check_pages(path: pathlib.Path) -> int:
@@ -181,45 +177,53 @@ def _read_ahead(path: pathlib.Path) -> None:
 
 
 def revision(path: pathlib.Path) -> int:
-    """Return the revision of a snapshot that was already verified.
-
-    Raises:
-        errors.SnapshotError: the file is not an etcd database.
-    """
+    """Return the revision of a snapshot. Errors are as for `open_database`."""
     with open_database(path) as file:
-        return _read_facts(path, file).revision
+        return bbolt.revision(file)
 
 
 def database_size(path: pathlib.Path) -> int:
-    """Return the bytes that etcd counts against its quota after it has restored this snapshot.
-
-    Raises:
-        errors.SnapshotError: the file is not a database.
-    """
+    """Return the bytes that etcd counts against its quota after it has restored this snapshot."""
     with open_database(path) as file:
         return file.meta.size
 
 
-def check_version(path: pathlib.Path, *, empty: bool = False, awaited: str = "") -> None:
-    """Check that the installed etcd is new enough to restore an already verified snapshot.
-
-    For `empty` and `awaited`, see `verify`.
-
-    Raises:
-        errors.SnapshotError: the file is not an etcd database, or a newer etcd wrote it.
-    """
-    with open_database(path) as file:
-        _check_version(path, _read_facts(path, file), service.version(), empty, awaited)
-
-
 def written_by(path: pathlib.Path) -> versions.MinorVersion:
-    """Return the minor version of etcd whose format a snapshot has.
+    """Return the higher of a snapshot's cluster version and its storage version.
 
     Raises:
         errors.SnapshotError: the file is not an etcd database.
     """
     with open_database(path) as file:
-        return _read_facts(path, file).written_by
+        if any(file.bucket(name) is None for name in (b"key", b"meta")):
+            raise errors.ForeignFileError(f"{path} is a bbolt database, but not an etcd database")
+        stored = (
+            file.get(file.bucket(b"cluster"), b"clusterVersion"),
+            file.get(file.bucket(b"meta"), b"storageVersion"),
+        )
+        return max(versions.minor_of((each or b"").decode(errors="replace")) for each in stored)
+
+
+def check_version(
+    path: pathlib.Path,
+    installed: tuple[int, int, int] | None = None,
+    *,
+    empty: bool = False,
+    awaited: str = "",
+) -> None:
+    """Check that etcd is new enough to restore a snapshot. For the arguments, see `verify`.
+
+    Raises:
+        errors.SnapshotError: the file is not an etcd database, or a newer etcd wrote it.
+    """
+    source = written_by(path)
+    installed = installed or service.version()
+    if source > installed[:2]:
+        raise errors.SnapshotError(
+            f"{path} was taken from etcd {versions.dotted(source)}, but etcd "
+            f"{versions.dotted(installed)} is installed. Before you restore it, "
+            f"{versions.restore_instructions(installed, source, empty=empty, awaited=awaited)}"
+        )
 
 
 def restore(
@@ -322,34 +326,6 @@ def _restore_command(
     ]  # fmt: skip
 
 
-class _Facts(NamedTuple):
-    revision: int
-    extra_state: str
-    written_by: tuple[int, int]  # the higher of the cluster version and the storage version
-
-
-def _read_facts(path: pathlib.Path, file: bbolt.File) -> _Facts:
-    if any(file.bucket(name) is None for name in (b"key", b"meta")):
-        raise errors.ForeignFileError(f"{path} is a bbolt database, but not an etcd database")
-    stored = (
-        file.get(file.bucket(b"cluster"), b"clusterVersion"),
-        file.get(file.bucket(b"meta"), b"storageVersion"),
-    )
-    minors = (versions.minor_of((each or b"").decode(errors="replace")) for each in stored)
-    return _Facts(bbolt.revision(file), read_extra_state(file), max(minors))
-
-
-def _check_version(
-    path: pathlib.Path, facts: _Facts, installed: tuple[int, int, int], empty: bool, awaited: str
-) -> None:
-    if (source := facts.written_by) > installed[:2]:
-        raise errors.SnapshotError(
-            f"{path} was taken from etcd {versions.dotted(source)}, but etcd "
-            f"{versions.dotted(installed)} is installed. Before you restore it, "
-            f"{versions.restore_instructions(installed, source, empty=empty, awaited=awaited)}"
-        )
-
-
 def _stat(path: pathlib.Path) -> os.stat_result:
     try:
         details = path.stat()
@@ -380,18 +356,12 @@ def open_database(path: pathlib.Path) -> Generator[bbolt.File]:
         raise errors.BadHashError(f"{path} is damaged: {error}") from error
 
 
-def _hash(path: pathlib.Path, size: int, hashed: bool) -> str:
+def _hash(path: pathlib.Path, hashed: bool) -> str:
     """Return the SHA-256 of the whole file, and check its trailing hash if it has one."""
-    hasher = SnapshotHasher()
-    with path.open("rb") as file, progress.phase("Checking the SHA-256", size) as phase:
-        while block := file.read(min(_CHUNK, size - hasher.size)):
-            hasher.update(block)
-            phase.update(hasher.size)
-    if hasher.size < size:
-        raise errors.SnapshotError(f"{path} became shorter while it was read")
-    if hashed and not hasher.trailer_matches:
+    found = snapshot_hash.digest(path)
+    if hashed and not found.trailer_matches:
         raise errors.BadHashError(f"{path} is damaged: it does not match its hash")
-    return hasher.sha256
+    return found.sha256
 
 
 def check_free_space(folder: pathlib.Path, size: int, margin: int | None = None) -> None:

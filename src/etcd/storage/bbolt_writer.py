@@ -61,6 +61,20 @@ def create_like(
         editor.finish()
 
 
+def copy_rows(source: pathlib.Path, target: pathlib.Path) -> tuple[int, str]:
+    """Write a snapshot with the rows of `source` and no free pages. Return its size and SHA-256.
+
+    bbolt never shrinks its file. This does, like `defrag`, but with no load on etcd. Errors are
+    as for `edit`.
+    """
+    with bbolt.File(source) as file:
+        if unknown := file.bucket_names() - bbolt.ETCD_BUCKETS:  # It could have nested buckets.
+            raise FormatError(f"{min(unknown)[:40]!r} is not a known etcd bucket")
+        names = sorted(file.bucket_names())
+        create_like(file, target, {name: file.items(file.bucket(name)) for name in names})
+    return append_hash(target)
+
+
 class Editor:
     """An edit in progress; see `edit`. `file` shows the file as it was before the edit."""
 
@@ -120,20 +134,12 @@ class Editor:
         size = self.file.meta.page_size
         self._raw.truncate(self._next * size)
         transaction = self.file.meta.transaction + 2 & ~1  # bbolt keeps even IDs on page 0
-        write_metas(self._raw, size, top, self._next, (transaction, transaction + 1))
-
-
-def write_metas(
-    raw: BinaryIO, size: int, root: int, pages: int, transactions: tuple[int, int]
-) -> None:
-    """Write both meta pages for a file of `pages` pages of `size` bytes each."""
-    for number, transaction in enumerate(transactions):
-        body = bbolt.META.pack(
-            bbolt.MAGIC, bbolt.VERSION, size, 0, root, 0, _NO_FREE_LIST, pages, transaction, 0
-        )[:-8]
-        raw.seek(number * size)
-        raw.write(bbolt.PAGE.pack(number, bbolt.META_PAGE, 0, 0))
-        raw.write(body + struct.pack("<Q", bbolt.fnv(body)))
+        for number in (0, 1):
+            fields = (top, 0, _NO_FREE_LIST, self._next, transaction + number, 0)
+            body = bbolt.META.pack(bbolt.MAGIC, bbolt.VERSION, size, 0, *fields)[:-8]
+            self._raw.seek(number * size)
+            self._raw.write(bbolt.PAGE.pack(number, bbolt.META_PAGE, 0, 0))
+            self._raw.write(body + struct.pack("<Q", bbolt.fnv(body)))
 
 
 class GrowingTree:

@@ -6,11 +6,15 @@ A snapshot is etcd's database followed by the SHA-256 of that database.
 from __future__ import annotations
 
 import hashlib
+import pathlib
+
+import progress
 
 TRAILER = 32
 """Bytes of the trailing hash."""
 BLOCK = 512
 """The size of the database is a multiple of this many bytes."""
+_CHUNK = 1 << 20
 
 
 def has_trailer(size: int) -> bool:
@@ -45,3 +49,14 @@ class SnapshotHasher:
         whole = self._database.copy()
         whole.update(self._rest)
         return whole.hexdigest()
+
+
+def digest(path: pathlib.Path, limit: int | None = None) -> SnapshotHasher:
+    """Return the hasher of a file, or of its first `limit` bytes."""
+    hasher = SnapshotHasher()
+    size = path.stat().st_size if limit is None else limit
+    with path.open("rb") as file, progress.phase("Checking the SHA-256", size) as phase:
+        while block := file.read(min(_CHUNK, size - hasher.size)):
+            hasher.update(block)
+            phase.update(hasher.size)
+    return hasher

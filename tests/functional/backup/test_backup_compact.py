@@ -14,7 +14,7 @@ from backup.catalog.repository import Catalog
 from backup.restore import fetch
 from etcd.offline import snapshot
 from etcd.server import temporary
-from etcd.storage import bbolt_compact
+from etcd.storage import bbolt_writer
 from etcd.storage.bbolt import FormatError
 from support import waiting
 
@@ -87,7 +87,7 @@ def test_unparsable_database_is_backed_up_without_removing_free_pages(
     def refuse(*_: object) -> None:
         raise FormatError("it has more buckets than etcd makes")
 
-    monkeypatch.setattr(bbolt_compact, "copy_live_pages", refuse)
+    monkeypatch.setattr(bbolt_writer, "copy_rows", refuse)
     said: list[str] = []
     manifest = take(etcd, s3, tmp_path, compact=True, say=said.append)
     assert manifest.size == manifest.database_size

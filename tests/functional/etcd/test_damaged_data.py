@@ -71,7 +71,7 @@ def test_salvage_needs_permission_to_drop_damaged_end_of_wal(cluster, damaged):
         file.seek(file.read(1 << 20).index(f"value-{KEYS - 1}".encode()))
         file.write(b"XXXX")
     with pytest.raises(errors.DataError, match="write-ahead log"):
-        salvage.salvage(damaged.data_dir, cluster.folder / "work", timeout=30)
+        salvage.salvage(damaged.data_dir, cluster.folder / "work")
 
 
 def test_salvage_fails_cleanly_when_wal_and_database_are_damaged(cluster, damaged):

@@ -290,7 +290,7 @@ def test_auth_allows_root_and_rejects_others(cluster):
     with Client(client.endpoints, cluster.authority.issue("nobody"), 3) as other:
         assert other.members().members == client.members().members
     cluster.nodes[0].stop()
-    salvaged = salvage.salvage(cluster.nodes[0].data_dir, cluster.folder / "work", timeout=30)
+    salvaged = salvage.salvage(cluster.nodes[0].data_dir, cluster.folder / "work")
     assert salvaged.auth_enabled
 
 

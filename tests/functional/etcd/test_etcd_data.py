@@ -279,7 +279,7 @@ def test_salvage_keeps_acknowledged_writes(cluster):
         node.stop(signal.SIGKILL)
     survivor = max(cluster.nodes, key=lambda n: inspection.read_facts(n.data_dir))  # type: ignore[arg-type,return-value]
     before = sorted(p.stat().st_mtime_ns for p in survivor.data_dir.rglob("*"))
-    info = salvage.salvage(survivor.data_dir, cluster.folder / "work", timeout=30)
+    info = salvage.salvage(survivor.data_dir, cluster.folder / "work")
     assert sorted(p.stat().st_mtime_ns for p in survivor.data_dir.rglob("*")) == before
     assert info.revision == 51
     assert [p.name for p in (cluster.folder / "work").iterdir()] == ["salvage.db"]
@@ -293,7 +293,7 @@ def test_salvage_reports_damaged_database(one):
     database = one.nodes[0].data_dir / "member" / "snap" / "db"
     database.write_bytes(b"\0" * database.stat().st_size)
     with pytest.raises(errors.DataError, match="database file cannot be used"):
-        salvage.salvage(one.nodes[0].data_dir, one.folder / "work", timeout=30)
+        salvage.salvage(one.nodes[0].data_dir, one.folder / "work")
     with pytest.raises(errors.DataError, match="cannot be read"):
         inspection.read_facts(one.nodes[0].data_dir)
 

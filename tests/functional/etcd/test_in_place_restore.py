@@ -13,7 +13,7 @@ import errors
 from backup import verify
 from etcd.changelog import replay
 from etcd.offline import in_place, snapshot
-from etcd.storage import bbolt, bbolt_compact, bbolt_writer, wal
+from etcd.storage import bbolt, bbolt_writer, wal
 
 DATABASE = "member/snap/db"
 
@@ -148,7 +148,7 @@ def test_restore_during_compaction_bumps_revision(cluster, compacting, bump):
 def test_backup_taken_during_compaction_passes_verification(cluster, compacting):
     path, revision = compacting
     compacted = cluster.folder / "live.db"
-    bbolt_compact.copy_live_pages(path, compacted)
+    bbolt_writer.copy_rows(path, compacted)
     for each in (path, compacted):
         found = verify.verify_snapshot(each, cluster.folder / "work")
         assert (found.revision, found.keys) == (revision, 19)

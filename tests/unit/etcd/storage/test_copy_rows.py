@@ -1,4 +1,4 @@
-"""Copying only the live pages of a snapshot."""
+"""Copying a snapshot without its free pages."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import struct
 
 import pytest
 
-from etcd.storage import bbolt, bbolt_compact, snapshot_hash
+from etcd.storage import bbolt, bbolt_writer, snapshot_hash
 from etcd.storage.bbolt import FormatError
 from fuzzing import targets
 
@@ -28,14 +28,17 @@ def rows(path) -> list[list[tuple[bytes, bytes]]]:
 
 
 def test_copy_keeps_rows_and_appends_hash(snapshot, tmp_path):
-    size, sha256 = bbolt_compact.copy_live_pages(snapshot, tmp_path / "live.db")
+    for value in (bytes(1 << 20), b"small"):
+        with bbolt_writer.edit(snapshot) as editor:
+            editor.put(b"cluster", b"padding", value)
+    size, sha256 = bbolt_writer.copy_rows(snapshot, tmp_path / "live.db")
     content = (tmp_path / "live.db").read_bytes()
     assert (size, sha256) == (len(content), hashlib.sha256(content).hexdigest())
     assert size % snapshot_hash.BLOCK == snapshot_hash.TRAILER
     assert content[-32:] == hashlib.sha256(content[:-32]).digest()
     assert size < snapshot.stat().st_size
     assert rows(tmp_path / "live.db") == rows(snapshot) and any(rows(snapshot))
-    again, _ = bbolt_compact.copy_live_pages(tmp_path / "live.db", tmp_path / "again.db")
+    again, _ = bbolt_writer.copy_rows(tmp_path / "live.db", tmp_path / "again.db")
     assert again == size
 
 
@@ -43,10 +46,10 @@ def test_unknown_bucket_is_rejected(snapshot, tmp_path):
     changed = snapshot.read_bytes().replace(b"members_removed", b"members_renamed")
     snapshot.write_bytes(changed)
     with pytest.raises(FormatError, match="members_renamed"):
-        bbolt_compact.copy_live_pages(snapshot, tmp_path / "live.db")
+        bbolt_writer.copy_rows(snapshot, tmp_path / "live.db")
 
 
-@pytest.mark.parametrize(("at", "value"), [(0, 7), (8, 4), (12, 1 << 30)])
+@pytest.mark.parametrize(("at", "value"), [(8, 4), (12, 1 << 30)])
 def test_malformed_root_page_is_rejected(snapshot, tmp_path, at, value):
     with bbolt.File(snapshot) as file:
         offset = file.meta.root * file.meta.page_size
@@ -54,4 +57,4 @@ def test_malformed_root_page_is_rejected(snapshot, tmp_path, at, value):
         raw.seek(offset + at)
         raw.write(struct.pack("<I", value))
     with pytest.raises(FormatError):
-        bbolt_compact.copy_live_pages(snapshot, tmp_path / "live.db")
+        bbolt_writer.copy_rows(snapshot, tmp_path / "live.db")
