@@ -1,22 +1,20 @@
-"""Compress, decompress, copy and hash snapshot files in constant memory."""
+"""Compress, decompress and copy snapshot files in constant memory."""
 
 from __future__ import annotations
 
 import contextlib
 import errno
 import fcntl
-import hashlib
 import os
 import pathlib
 import subprocess
 from typing import IO
 
-import msgspec
-
 import progress
 from backup.remote import error_map
 from backup.remote import process as remote_process
 from backup.remote.error_map import RemoteError
+from etcd.storage import snapshot_hash
 from etcd.storage.snapshot_hash import SnapshotHasher
 from machine import files, processes
 
@@ -30,58 +28,23 @@ _COMPRESS = {"zstd": ("-q", "-1", "-T1", "-c"), "gzip": ("-1", "-n", "-c")}
 _DECOMPRESS = {"zstd": ("-q", "-d", "-c"), "gzip": ("-d", "-c")}
 
 
-class Digest(msgspec.Struct, frozen=True):
-    """A file's size in bytes and its SHA-256.
+def copy(path: pathlib.Path, target: pathlib.Path, limit: int) -> None:
+    """Copy a regular file of at most `limit` bytes to a new file with mode 0600.
 
-    `trailer_checked` means that the file is a snapshot, and its trailing hash was found to match.
-    """
-
-    size: int
-    sha256: str
-    trailer_checked: bool = False
-
-
-def digest(path: pathlib.Path) -> Digest:
-    """Return the size and SHA-256 of a file."""
-    hasher = SnapshotHasher()
-    with (
-        path.open("rb") as file,
-        progress.phase("Checking the SHA-256", path.stat().st_size) as phase,
-    ):
-        while block := file.read(_CHUNK):
-            hasher.update(block)
-            phase.update(hasher.size)
-    return Digest(hasher.size, hasher.sha256, hasher.trailer_matches)
-
-
-def copy(path: pathlib.Path, target: pathlib.Path, limit: int, *, sha256: bool = True) -> Digest:
-    """Copy a file, and return the digest of the copy.
-
-    The source is read only once, because another user may change it at any time.
-
-    Args:
-        path: a regular file. Pipes and devices are rejected.
-        target: a new file, which is created with mode 0600.
-        limit: the maximum size in bytes.
-        sha256: compute the SHA-256. Otherwise it is "" in the result.
+    Another user may change the source at any time, so check only the copy.
 
     Raises:
         OSError: reading or writing failed, or the source is not a regular file or is too large.
     """
-    hashed = hashlib.sha256()
-    size = 0
     with (
         open(path, "rb", opener=files.regular_file_opener) as read,
         open(target, "xb", opener=lambda name, flags: os.open(name, flags, 0o600)) as output,
         progress.file_phase("Copying the snapshot", target, limit),
     ):
         while block := read.read(_CHUNK):
-            if sha256:
-                hashed.update(block)
-            size += output.write(block)
-            if size > limit:
+            output.write(block)
+            if output.tell() > limit:
                 raise OSError(errno.EFBIG, "the file is larger than expected", str(path))
-    return Digest(size, hashed.hexdigest() if sha256 else "")
 
 
 class Compressor:
@@ -129,7 +92,7 @@ class Compressor:
                     break
                 self._sent += sent
 
-    def finish(self) -> Digest | None:
+    def finish(self) -> SnapshotHasher | None:
         """Compress the rest, and return the digest of `target`, or None if it saves too little.
 
         Raises:
@@ -144,7 +107,7 @@ class Compressor:
         if failed:
             raise _damaged_copy(self.method)
         if self._is_worthwhile():
-            return digest(self.target)
+            return snapshot_hash.digest(self.target)
         self.target.unlink()
         return None
 
@@ -175,7 +138,9 @@ def _damaged_copy(tool: str) -> RemoteError:
     )
 
 
-def decompress(source: pathlib.Path, target: pathlib.Path, compression: str, limit: int) -> Digest:
+def decompress(
+    source: pathlib.Path, target: pathlib.Path, compression: str, limit: int
+) -> SnapshotHasher:
     """Decompress `source` to `target`, and return the digest of `target`.
 
     Raises:
@@ -185,7 +150,7 @@ def decompress(source: pathlib.Path, target: pathlib.Path, compression: str, lim
         return _unpack(source, target, compression, limit)
 
 
-def _unpack(source: pathlib.Path, target: pathlib.Path, tool: str, limit: int) -> Digest:
+def _unpack(source: pathlib.Path, target: pathlib.Path, tool: str, limit: int) -> SnapshotHasher:
     with source.open("rb") as stdin:
         process = _start(tool, _DECOMPRESS, stdin.fileno(), processes.PIPE)
     output = _enlarge(process.stdout)
@@ -211,7 +176,7 @@ def _unpack(source: pathlib.Path, target: pathlib.Path, tool: str, limit: int) -
         raise RemoteError(
             error_map.Kind.CORRUPT, f"{source.name} is damaged: {tool} cannot process it"
         )
-    return Digest(hasher.size, hasher.sha256, hasher.trailer_matches)
+    return hasher
 
 
 def _start(

@@ -14,10 +14,10 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from backup.catalog import compression
 from backup.catalog.manifest import Manifest
 from backup.local import policy
 from etcd.datadir import root as data_root
+from etcd.storage import snapshot_hash
 from machine import files, state_file
 from machine.state_file import StateFile
 
@@ -67,7 +67,7 @@ class LocalSnapshot(msgspec.Struct, frozen=True):
     def is_intact(self) -> bool:
         """Return whether the file is still as it was stored. This reads all of it."""
         try:
-            return compression.digest(self.path).sha256 == self.manifest.stored_sha256
+            return snapshot_hash.digest(self.path).sha256 == self.manifest.stored_sha256
         except OSError as error:
             if error.errno != errno.EIO:
                 raise

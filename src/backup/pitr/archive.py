@@ -19,10 +19,11 @@ from typing import TYPE_CHECKING
 from msgspec import structs
 
 import records
-from backup.catalog import compression, listing
+from backup.catalog import listing
 from backup.catalog.signing import Keys
 from backup.remote import error_map, lsjson, rclone
 from backup.remote.error_map import RemoteError
+from etcd.storage import snapshot_hash
 
 if TYPE_CHECKING:
     import pathlib
@@ -162,7 +163,7 @@ class Segment(records.PartlyCompared, frozen=True):
 
     def matches(self, path: pathlib.Path) -> bool:
         """Return whether a file exists and has this segment's checksum."""
-        return path.is_file() and compression.digest(path).sha256.startswith(self.digest)
+        return path.is_file() and snapshot_hash.digest(path).sha256.startswith(self.digest)
 
     @property
     def _document(self) -> dict[str, str]:

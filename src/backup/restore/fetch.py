@@ -19,6 +19,7 @@ from backup.restore import peer_transfer
 from cluster.model.generation import PointInTime, RemoteBackup, SharedFile, UnitSnapshot
 from etcd.changelog import replay
 from etcd.offline import snapshot
+from etcd.storage import snapshot_hash
 from machine import files
 
 if TYPE_CHECKING:
@@ -40,13 +41,11 @@ class FileSource(msgspec.Struct, frozen=True):
     Attributes:
         sha256: the expected SHA-256, or "" if it is unknown.
         size: the expected size in bytes, or 0 if it is unknown.
-        hashed_later: the caller hashes the copy itself, so `Fetched.sha256` is left empty.
     """
 
     path: str
     sha256: str = ""
     size: int = 0
-    hashed_later: bool = False
 
 
 Source = FileSource | SharedFile | RemoteBackup
@@ -57,13 +56,11 @@ TLS = tuple[pathlib.Path, pathlib.Path, pathlib.Path]
 class Fetched(msgspec.Struct, frozen=True):
     """A snapshot on the local disk whose content has been checked.
 
-    `size` is in bytes. `manifest` is None unless the snapshot comes from a remote. For
-    `trailer_checked`, see `compression.Digest`. `warning` is the result of `rebuild.rebuild`.
+    `manifest` is None unless the snapshot comes from a remote. `trailer_checked` means that its
+    trailing hash is known to match. `warning` is the result of `rebuild.rebuild`.
     """
 
     path: pathlib.Path
-    size: int
-    sha256: str
     manifest: Manifest | None = None
     trailer_checked: bool = False
     warning: str = ""
@@ -133,8 +130,7 @@ def fetch(
         assert remote and fetched.manifest  # noqa: S101
         stored = archive.Archive(remote, source.folder, other)
         warning = rebuild.rebuild(fetched.path, fetched.manifest, source, stored, keys, listed)
-        found = compression.digest(fetched.path)
-        return Fetched(fetched.path, found.size, found.sha256, fetched.manifest, warning=warning)
+        return Fetched(fetched.path, fetched.manifest, warning=warning)
     except OSError as error:
         raise RemoteError(
             error_map.Kind.FULL,
@@ -160,15 +156,16 @@ def _fetch_file(source: FileSource, directory: pathlib.Path) -> Fetched:
     try:
         size = path.stat().st_size
         _check_free_space(directory, size)
-        found = compression.copy(path, target, source.size or size, sha256=not source.hashed_later)
+        compression.copy(path, target, source.size or size)
     except FileNotFoundError as error:
         raise RemoteError(error_map.Kind.NOT_FOUND, f"there is no file {path}") from error
     except OSError as error:
         raise RemoteError(
             error_map.Kind.OTHER, f"{path} cannot be read: {error.strerror}"
         ) from error
-    _check_digest(str(path), found, source.sha256, source.size)
-    return Fetched(target, found.size, found.sha256)
+    if source.sha256:
+        _check_digest(str(path), snapshot_hash.digest(target), source.sha256, source.size)
+    return Fetched(target)
 
 
 def _fetch_shared(source: SharedFile, directory: pathlib.Path, tls: TLS | None) -> Fetched:
@@ -180,8 +177,8 @@ def _fetch_shared(source: SharedFile, directory: pathlib.Path, tls: TLS | None) 
     target = directory / _FILE
     _check_free_space(directory, source.size - _partial_size(target))
     download = functools.partial(peer_transfer.fetch, source.url, target, source.size, *tls)
-    found = _download_checked(download, target, source.url, source.sha256, source.size)
-    return Fetched(target, found.size, found.sha256)
+    _download_checked(download, target, source.url, source.sha256, source.size)
+    return Fetched(target)
 
 
 def _fetch_unit_snapshot(
@@ -204,8 +201,7 @@ def _fetch_unit_snapshot(
     _check_digest(name, found, source.sha256, source.size)
     if source.revision < snapshot.revision(target):
         replay.truncate(target, source.revision)
-        found = compression.digest(target)
-    return Fetched(target, found.size, found.sha256, trailer_checked=found.trailer_checked)
+    return Fetched(target, trailer_checked=found.trailer_matches)
 
 
 def _fetch_from_either(
@@ -242,7 +238,7 @@ def _fetch_stored(
         )
     target = directory / _FILE
     if _is_downloaded(target, manifest):
-        return Fetched(target, manifest.size, manifest.sha256, manifest)
+        return Fetched(target, manifest)
     target.unlink(missing_ok=True)
     stored = directory / manifest.file if manifest.compression else target
     unpacked = manifest.size if manifest.compression else 0
@@ -259,25 +255,25 @@ def _fetch_stored(
             raise
         finally:
             stored.unlink(missing_ok=True)
-    return Fetched(target, found.size, found.sha256, manifest, found.trailer_checked)
+    return Fetched(target, manifest, found.trailer_matches)
 
 
 def _is_downloaded(target: pathlib.Path, manifest: Manifest) -> bool:
     """Return whether an earlier call has left exactly this backup's snapshot at `target`."""
     if not target.exists() or target.stat().st_size != manifest.size:
         return False
-    return compression.digest(target).sha256 == manifest.sha256
+    return snapshot_hash.digest(target).sha256 == manifest.sha256
 
 
 def _download_checked(
     download: Callable[[], None], target: pathlib.Path, name: str, sha256: str, size: int
-) -> compression.Digest:
+) -> snapshot_hash.SnapshotHasher:
     """Download and check a file. If a resumed download is damaged, start from scratch."""
     part = target.with_name(target.name + ".part")
     resumed = part.exists()
     try:
         download()
-        found = compression.digest(target)
+        found = snapshot_hash.digest(target)
         _check_digest(name, found, sha256, size)
     except RemoteError as error:
         if error.kind is not error_map.Kind.CORRUPT:
@@ -291,7 +287,7 @@ def _download_checked(
     return _download_checked(download, target, name, sha256, size)
 
 
-def _check_digest(name: str, found: compression.Digest, sha256: str, size: int) -> None:
+def _check_digest(name: str, found: snapshot_hash.SnapshotHasher, sha256: str, size: int) -> None:
     if size and found.size != size:
         raise RemoteError(
             error_map.Kind.CORRUPT,

@@ -224,7 +224,7 @@ def copy_database(
     try:
         if is_packed(path):
             return _unpack(path, directory, max_size)
-        source = fetch.FileSource(str(path.absolute()), hashed_later=True)
+        source = fetch.FileSource(str(path.absolute()))
         return Copy(fetch.fetch(source, directory).path)
     except RemoteError as error:
         raise errors.SnapshotError(f"{error}. Nothing was changed") from error

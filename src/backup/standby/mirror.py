@@ -140,11 +140,12 @@ class Mirror:
             if problem := files.space_problem(self.path, base.size):
                 raise errors.TargetError(problem)
             target.unlink(missing_ok=True)
-            copied = compression.copy(self.path / f"{base.id}.db", target, base.size)
+            compression.copy(self.path / f"{base.id}.db", target, base.size)
             damaged = [
                 p for each, p in zip(point.segments, paths, strict=True) if not each.matches(p)
             ]
-            damaged += [] if copied.sha256 == base.sha256 else [self.path / f"{base.id}.json"]
+            intact = files.sha256(target) == base.sha256
+            damaged += [] if intact else [self.path / f"{base.id}.json"]
             for path in damaged:
                 path.unlink(missing_ok=True)
             if damaged:

@@ -8,10 +8,10 @@ import threading
 import time
 from typing import TYPE_CHECKING
 
-from backup.catalog import compression
 from backup.pitr import archive
 from backup.remote import rclone
 from backup.remote.error_map import RemoteError
+from etcd.storage import snapshot_hash
 from machine import files
 from machine.waiting import Backoff
 
@@ -65,7 +65,7 @@ class Spool:
         names = sorted(str(path.relative_to(self.folder)) for path in self.folder.glob("*/*.seg"))
         for segment in filter(None, map(archive.Segment.parse, names)):
             path = self.folder / segment.name
-            if not compression.digest(path).sha256.startswith(segment.digest):
+            if not snapshot_hash.digest(path).sha256.startswith(segment.digest):
                 damaged.add(segment.cluster_id)
             if segment.cluster_id in damaged:
                 log.warning(

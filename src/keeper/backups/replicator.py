@@ -18,7 +18,6 @@ from msgspec import structs
 
 import background
 from backup import keeper_files, schedule
-from backup.catalog import compression
 from backup.catalog.listing import SNAPSHOTS, Listing
 from backup.continuity.assessment import Assessment, Stored, assess
 from backup.continuity.missing import FolderMemory, Remembered
@@ -26,6 +25,7 @@ from backup.pitr import index, journal
 from backup.pitr.archive import Archive, Segment
 from backup.remote import error_map, rclone
 from backup.remote.error_map import RemoteError
+from etcd.storage import snapshot_hash
 from keeper.backups import copy_policy, retention
 from keeper.backups.copy_policy import Archives, CopyJob, Rounds
 from keeper.backups.retention import UnreadableManifests
@@ -297,7 +297,7 @@ def _copy(job: CopyJob, primary: rclone.Remote, remote: rclone.Remote, manifest:
     with _staging_folder(config, manifest.stored_size, manifest.id) as folder:
         path = folder / manifest.file
         config.catalog(primary.with_rate_limit(pace)).get(manifest, path)
-        found = compression.digest(path)
+        found = snapshot_hash.digest(path)
         if (found.size, found.sha256) != (manifest.stored_size, manifest.stored_sha256):
             raise RemoteError(
                 error_map.Kind.CORRUPT,

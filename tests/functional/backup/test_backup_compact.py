@@ -16,6 +16,7 @@ from etcd.offline import snapshot
 from etcd.server import temporary
 from etcd.storage import bbolt_writer
 from etcd.storage.bbolt import FormatError
+from machine import files
 from support import waiting
 
 pytestmark = pytest.mark.slow
@@ -92,7 +93,9 @@ def test_unparsable_database_is_backed_up_without_removing_free_pages(
     manifest = take(etcd, s3, tmp_path, compact=True, say=said.append)
     assert manifest.size == manifest.database_size
     assert any("free pages" in line and "more buckets" in line for line in said)
-    assert fetch.fetch(stored(manifest), tmp_path / "got", s3).sha256 == manifest.sha256
+    assert (
+        files.sha256(fetch.fetch(stored(manifest), tmp_path / "got", s3).path) == manifest.sha256
+    )
 
 
 def test_compact_copy_is_discarded_if_its_checksum_differs(etcd, s3, tmp_path, monkeypatch):

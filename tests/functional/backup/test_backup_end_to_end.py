@@ -35,7 +35,8 @@ from backup.restore import fetch, peer_transfer
 from backup.verify import InconclusiveError, VerificationError, VerificationLimits
 from cluster.model.generation import RemoteBackup, SharedFile
 from etcd.offline import snapshot
-from machine import processes
+from etcd.storage import snapshot_hash
+from machine import files, processes
 from support import waiting
 from support.any_record import replace
 from support.ports import closed_port
@@ -86,7 +87,7 @@ def test_backup_is_listed_fetched_and_verified(etcd, any_remote, tmp_path):
     assert list((tmp_path / "work").iterdir()) == []
 
     fetched = fetch.fetch(stored(manifest), tmp_path / "got", any_remote)
-    assert fetched.sha256 == manifest.sha256
+    assert files.sha256(fetched.path) == manifest.sha256
     assert [p.name for p in (tmp_path / "got").iterdir()] == ["snapshot.db"]
     assert snapshot.verify(fetched.path).revision == manifest.revision
 
@@ -128,8 +129,8 @@ def test_compression_follows_a_growing_file(tmp_path):
         for _ in range(3):
             file.write(piece)
             compressor.feed()
-    whole = compression.digest(arriving.rename(tmp_path / "complete"))
-    assert compressor.finish() == compression.digest(compressor.target)
+    whole = snapshot_hash.digest(arriving.rename(tmp_path / "complete"))
+    assert compressor.finish().sha256 == files.sha256(compressor.target)
     compression.check(compressor.target, "zstd", whole.size, whole.sha256)
 
 
@@ -250,7 +251,7 @@ def test_download_restarts_if_partial_file_has_wrong_content(backed, local, tmp_
     (tmp_path / "got").mkdir()
     (tmp_path / "got" / f"{manifest.file}.part").write_bytes(b"x" * 1000)
     fetched = fetch.fetch(stored(manifest), tmp_path / "got", local)
-    assert fetched.sha256 == manifest.sha256
+    assert files.sha256(fetched.path) == manifest.sha256
 
 
 @pytest.mark.parametrize(
@@ -286,7 +287,7 @@ def test_stale_listing_entry_does_not_hide_other_backups(etcd, swift, swift_serv
     assert f"{gone.id} cannot be used: its manifest cannot be read" in listing.problems
     with pytest.raises(RemoteError, match=gone.id):
         fetch.fetch(stored(gone), tmp_path / "got", swift)
-    assert fetch.fetch(stored(stays), tmp_path / "got", swift).sha256 == stays.sha256
+    assert files.sha256(fetch.fetch(stored(stays), tmp_path / "got", swift).path) == stays.sha256
 
 
 @pytest.mark.slow
@@ -338,7 +339,7 @@ def test_verify_rejects_wrong_trailer_that_the_manifest_covers(backed, local, tm
     good = fetch.fetch(stored(backed[0]), tmp_path / "good", local)
     assert good.trailer_checked
     good.path.write_bytes(good.path.read_bytes()[:-4] + b"flaw")
-    sha256 = compression.digest(good.path).sha256
+    sha256 = snapshot_hash.digest(good.path).sha256
     packed = compression.Compressor(good.path).finish()
     manifest = replace(
         backed[0],
@@ -512,10 +513,10 @@ def test_shared_snapshot_is_fetched_and_checked(authority, tmp_path):
         process = subprocess.Popen(served.argv(), stdin=file, stderr=subprocess.DEVNULL)
     try:
         parts.wait_for(served.port, process)
-        found = compression.digest(tmp_path / "snap.db")
+        found = snapshot_hash.digest(tmp_path / "snap.db")
         tls = (mine.cert, mine.key, authority.pem)
         source = SharedFile(url=served.url, sha256=found.sha256, size=found.size)
-        assert fetch.fetch(source, tmp_path / "got", tls=tls).sha256 == found.sha256
+        assert files.sha256(fetch.fetch(source, tmp_path / "got", tls=tls).path) == found.sha256
         wrong = replace(source, sha256="0" * 64)
         with pytest.raises(RemoteError, match="sha256"):
             fetch.fetch(wrong, tmp_path / "other", tls=tls)
@@ -530,7 +531,7 @@ def test_download_from_peer_bypasses_the_model_proxy(authority, tmp_path, monkey
         for each in (variable, variable.lower(), f"JUJU_CHARM_{variable}"):
             monkeypatch.setenv(each, f"http://127.0.0.1:{closed_port()}")
     (tmp_path / "snap.db").write_bytes(parts.os.urandom(300_000))
-    found = compression.digest(tmp_path / "snap.db")
+    found = snapshot_hash.digest(tmp_path / "snap.db")
     mine = authority.issue("unit-named", name)
     at = (name, str(bind), parts.port())
     served = peer_transfer.Share(tmp_path / "snap.db", *at, mine.cert, mine.key, authority.pem)
@@ -539,7 +540,10 @@ def test_download_from_peer_bypasses_the_model_proxy(authority, tmp_path, monkey
     try:
         source = SharedFile(url=served.url, sha256=found.sha256, size=found.size)
         tls = (mine.cert, mine.key, authority.pem)
-        assert eventually(lambda: fetch.fetch(source, tmp_path / "got", tls=tls)).size == 300_000
+        assert (
+            eventually(lambda: fetch.fetch(source, tmp_path / "got", tls=tls)).path.stat().st_size
+            == 300_000
+        )
     finally:
         parts.end(process)
 

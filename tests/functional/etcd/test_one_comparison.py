@@ -81,7 +81,7 @@ class Unit:
 
     def verify(self, manifest):
         return verify.verify_backup(
-            lambda: fetch.Fetched(self.folder / "stored", manifest.size, manifest.sha256),
+            lambda: fetch.Fetched(self.folder / "stored"),
             self.folder / "verify",
             manifest,
             functools.partial(self.reach.majority_hash, manifest.cluster_id),

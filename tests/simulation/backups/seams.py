@@ -8,7 +8,6 @@ from __future__ import annotations
 import concurrent.futures
 import contextlib
 import functools
-import hashlib
 import logging
 import os
 import pathlib
@@ -36,6 +35,7 @@ from etcd.datadir.root import DataRoot
 from etcd.offline import snapshot
 from etcd.release import install
 from etcd.server import service
+from etcd.storage import snapshot_hash
 from hook.lifecycle import installed_releases
 from hook.restore import sharing
 from machine import codec, files
@@ -116,12 +116,15 @@ _STATE_FILES = {
 }
 
 
-def _digest(path: pathlib.Path) -> compression.Digest:
-    content = path.read_bytes()
-    return compression.Digest(len(content), hashlib.sha256(content).hexdigest())
+def _digest(path: pathlib.Path) -> snapshot_hash.SnapshotHasher:
+    hasher = snapshot_hash.SnapshotHasher()
+    hasher.update(path.read_bytes())
+    return hasher
 
 
-def _decompress(source: pathlib.Path, target: pathlib.Path, *_: object) -> compression.Digest:
+def _decompress(
+    source: pathlib.Path, target: pathlib.Path, *_: object
+) -> snapshot_hash.SnapshotHasher:
     target.write_bytes(source.read_bytes())
     return _digest(target)
 
@@ -188,7 +191,7 @@ def installed() -> Generator[pathlib.Path]:
         (rclone, "Remote", store.open_remote),
         (Catalog, "read", store.read_catalog),
         # Faster ways to the same results.
-        (compression, "digest", _digest),
+        (snapshot_hash, "digest", _digest),
         (codec.Codec, "read_json", remember(codec.Codec.read_json)),
         (FolderOwner, "from_json", staticmethod(remember(FolderOwner.from_json))),
         (Heartbeat, "from_json", staticmethod(remember(Heartbeat.from_json))),

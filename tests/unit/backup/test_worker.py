@@ -60,7 +60,7 @@ def test_backup_without_a_recorded_hash_is_compared_with_the_members(tmp_path, m
     monkeypatch.setattr(verify, "compare_hash", compare)
     monkeypatch.setattr(verify, "verify_snapshot", lambda *_, **__: None)
     monkeypatch.setattr(worker, "_run", lambda work, *_: work())
-    monkeypatch.setattr(worker, "_fetch", lambda *_: worker.fetch.Fetched(tmp_path, 1, ""))
+    monkeypatch.setattr(worker, "_fetch", lambda *_: worker.fetch.Fetched(tmp_path))
     manifest = memory_store.add(memory_store.Store(), 0, 10, size=8 << 30, cluster_id=7)
     config = keeper_config.build(folder=tmp_path)
     worker.verify_backup(config, manifest)
