@@ -155,10 +155,6 @@ STATE_FILES = {
         "relation, for the last writes of a removal.",
         "The next full reconcile writes it again, unless the relation is gone.",
     ),
-    "/run/etcd-charm/remote-checked": (
-        "The fingerprint of the remote that last passed the write, read and delete test.",
-        "The remote is tested again.",
-    ),
     "/run/etcd-charm/reported-release": (
         "The release whose version `juju status` shows.",
         "The version is reported again.",

@@ -367,6 +367,7 @@ class Inputs(msgspec.Struct, frozen=True):
         scrapers: the certificates that may read the metrics from another machine, as PEM.
         auth_recorded: the peer relation records that authentication is enabled. Only the Juju
             leader keeps this current.
+        checked_remote: the fingerprint of the remote that last passed a write, read and delete.
     """
 
     mode: Mode
@@ -377,6 +378,7 @@ class Inputs(msgspec.Struct, frozen=True):
     peers: KnownPeers | None = None
     scrapers: str = ""
     auth_recorded: bool = False
+    checked_remote: str = ""
 
     @property
     def config(self) -> Config:

@@ -48,15 +48,11 @@ def record_move(folder: str, primary: RemoteSettings | None, copy: RemoteSetting
 
 def _mark(config: keeper_files.Config, settings: RemoteSettings, move: Move) -> None:
     # Everyday hooks do not load the code that assesses backups.
-    from backup.continuity.assessment import Stored, assess
+    from backup.admin import current_status
 
     remote = rclone.Remote(settings)
-    catalog = config.catalog(remote)
-    memory = _open_memory(settings, config.folder).read(remote.location)
-    stored = Stored(config.folder, catalog.read(), memory=memory, has_keys=bool(config.keys))
-    found = assess(stored, config.claimant)
-    if found.may_record_move:
-        catalog.write_move(move)
+    if current_status.assess_folder(config, remote).may_record_move:
+        config.catalog(remote).write_move(move)
 
 
 def _open_memory(settings: RemoteSettings, folder: str) -> FolderMemory:

@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from backup.keeper_files import Config, Status
+    from backup.remote.rclone import Remote
 
 _TIMEOUT = 5.0  # seconds; `health` must respond while the remote does not
 # Seconds for the archive, once the remote has responded. A week of it takes sixty requests.
@@ -73,17 +74,19 @@ def read(config: Config, status: Status, cluster_id: int, *, with_archive: bool)
     )
 
 
+def assess_folder(config: Config, remote: Remote, cluster_id: int = 0) -> Assessment:
+    """List and assess the keeper's folder on a remote. Raise `RemoteError` if that fails."""
+    listing = config.catalog(remote).read()
+    file = FolderMemory(keeper_files.FOLDERS, remote.settings, config.folder)
+    memory = file.read(remote.location)
+    stored = Stored(config.folder, listing, memory=memory, has_keys=bool(config.keys))
+    return assess(stored, config.claimant, cluster_id)
+
+
 def _assess(config: Config, cluster_id: int, *, with_archive: bool) -> Iterator[Assessment]:
     """Yield the assessment of the backups, and then one with the archive, which takes longer."""
     remote = config.root()
-    memory = FolderMemory(keeper_files.FOLDERS, remote.settings, config.folder)
-    stored = Stored(
-        config.folder,
-        config.catalog(remote).read(),
-        memory=memory.read(remote.location),
-        has_keys=bool(config.keys),
-    )
-    found = assess(stored, config.claimant, cluster_id)
+    found = assess_folder(config, remote, cluster_id)
     yield found
     if with_archive:
         archive = Archive(remote, config.folder, keys=config.signing_keys())

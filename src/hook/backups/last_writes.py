@@ -19,8 +19,8 @@ from typing import TYPE_CHECKING
 
 import errors
 from backup import create, keeper_files, keeper_status
-from backup.continuity.assessment import Assessment, Stored, assess
-from backup.continuity.missing import FolderMemory
+from backup.admin import current_status
+from backup.continuity.assessment import Assessment
 from backup.pitr import archive, auth_history, tail
 from backup.remote import rclone
 from backup.remote.error_map import RemoteError
@@ -188,14 +188,7 @@ def save(config: keeper_files.Config, remote: rclone.Remote, *, archives: bool) 
         raise BackupError("its data differs from that of other members")
     held = create.read_stopped(root.etcd_dir)
     catalog = config.catalog(remote)
-    memory = FolderMemory(keeper_files.FOLDERS, remote.settings, config.folder)
-    stored = Stored(
-        config.folder,
-        catalog.read(),
-        memory=memory.read(remote.location),
-        has_keys=bool(config.keys),
-    )
-    found = assess(stored, config.claimant, held.cluster_id)
+    found = current_status.assess_folder(config, remote, held.cluster_id)
     if found.denial:
         raise BackupError(found.denial)
 

@@ -28,8 +28,7 @@ from cluster.modes import table
 from hook.backups import related_remote
 from hook.certificates import operator_clients
 from keeper import reporting, systemd_unit
-from machine import files, processes, state_file
-from machine.state_file import StateFile
+from machine import processes
 from relations import option_secrets
 from relations.peer.schema import PeerError
 
@@ -46,12 +45,6 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-CHECKED = StateFile(
-    files.MEMORY / "remote-checked",
-    state_file.TEXT,
-    default="",
-    folder_mode=0o755,
-)
 AUTH_KEY = "authentication"
 """Key in the application's state. Its value is `on` while authentication is enabled."""
 EXPORT_KEY = "standby-export"
@@ -204,12 +197,13 @@ class Backups:
                 sentence, waiting=state is waiting, transient=state is unread
             )
         try:
-            if CHECKED.read() != settings.fingerprint and not self.only_reads():
+            checked = keeper_files.INPUTS.read().checked_remote
+            if checked != settings.fingerprint and not self.only_reads():
                 remote = rclone.Remote(settings)
                 known = before.passphrases.keys if before else []
                 Catalog(remote, self.folder).check_passphrases(known)
                 remote.check()
-                CHECKED.write(settings.fingerprint)
+                keeper_files.update(keeper_files.INPUTS, checked_remote=settings.fingerprint)
         except RemoteError as error:
             if before is None or before == settings:
                 return before, BackupProblem(

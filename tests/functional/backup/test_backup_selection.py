@@ -13,7 +13,6 @@ from backup.remote import settings as remote_settings
 from backup.remote.selection import Choice
 from backup.remote.settings import RemoteSettings
 from cluster.model.view import Unit
-from hook.backups import manager as backup_manager
 from hook.backups import related_remote
 from hook.backups.manager import BackupProblem, Backups
 from hook.context.settings import Settings
@@ -58,7 +57,6 @@ class FakeUnit:
 @pytest.fixture
 def unit(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> FakeUnit:
     made = FakeUnit(tmp_path)
-    monkeypatch.setattr(backup_manager.CHECKED, "path", tmp_path / "checked")
     monkeypatch.setattr(related_remote.FILE, "path", tmp_path / "related")
     monkeypatch.setattr(systemd_unit, "ensure", made.ensure)
     monkeypatch.setattr(keeper_status.FILE, "path", tmp_path / "status.json")

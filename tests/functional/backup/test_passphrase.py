@@ -30,7 +30,7 @@ from hook.context.settings import Settings
 from keeper import host, systemd_unit
 from keeper.backups import copy_policy, policy
 from machine import processes
-from support import fake_unit, keeper_config, state_files
+from support import fake_unit, keeper_config
 from support.any_record import replace
 
 OLD = "the first passphrase"
@@ -136,7 +136,6 @@ def test_keeper_encrypts_both_remotes_and_expires_clear_text(
 def test_running_cluster_keeps_the_passphrases_that_its_backups_need(
     etcd, s3, stored, tmp_path, monkeypatch
 ):
-    state_files.redirect(monkeypatch, tmp_path, manager.CHECKED)
     monkeypatch.setattr(manager.Backups, "_keeper_config", lambda _: None)
     given = []
     monkeypatch.setattr(systemd_unit, "ensure", lambda *arguments: given.append(arguments))

@@ -22,7 +22,7 @@ from hook.backups.sources import RestoreSources
 from hook.context.settings import Settings
 from keeper import systemd_unit
 from keeper.backups.scheduler import BackupScheduler
-from support import fake_unit
+from support import fake_unit, keeper_config
 
 pytestmark = pytest.mark.slow
 
@@ -44,7 +44,6 @@ def production(tmp_path, authority, local):
 def configured(tmp_path, monkeypatch) -> list[keeper_files.Config]:
     """Return the configurations that the second application gives to its keeper."""
     configs: list[keeper_files.Config] = []
-    monkeypatch.setattr(manager.CHECKED, "path", tmp_path / "checked")
     monkeypatch.setattr(related_remote.FILE, "path", tmp_path / "related")
     monkeypatch.setattr(keeper_status.FILE, "path", tmp_path / "status.json")
     monkeypatch.setattr(systemd_unit, "ensure", lambda _, config, *__: configs.append(config))
@@ -82,7 +81,7 @@ def test_restore_rehearsal_writes_nothing_to_the_remote(production, configured, 
 
     peers.record = Generation(1, "second", Source.BACKUP, (), detail)
     assert backups.configure_keeper() is None
-    (tmp_path / "second.json").write_text(configured[-1].to_json())
+    keeper_config.write(tmp_path / "second.json", configured[-1])
     keeper = BackupScheduler(lambda: None, tmp_path / "second.json", tmp_path / "status.json")
     keeper.step()
     assert keeper.status.role == "off"

@@ -42,7 +42,7 @@ class Application:
 
     def configure(self, folder=FOLDER, remote=None):
         site = self.site
-        for each in (keeper_files.INPUTS, keeper_files.SECRETS, manager.CHECKED):
+        for each in (keeper_files.INPUTS, keeper_files.SECRETS):
             self._monkeypatch.setattr(each, "path", site.folder / each.path.name)
         self._monkeypatch.setattr(keeper_files, "FOLDERS", site.folder / "folders")
         site.node.state.settings = Settings(

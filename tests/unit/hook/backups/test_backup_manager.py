@@ -19,7 +19,6 @@ from cluster.model.generation import (
     RemoteBackup,
 )
 from cluster.model.view import Unit
-from hook.backups import manager as backup_manager
 from hook.backups import related_remote, sources
 from hook.backups.manager import Backups
 from hook.backups.sources import RestoreSources
@@ -297,7 +296,6 @@ def test_previous_remote_is_kept_if_new_one_is_unusable(
 ):
     """Backups continue, and only a transient error is retried every minute."""
     told: list[object] = []
-    monkeypatch.setattr(backup_manager.CHECKED, "path", tmp_path / "checked")
     monkeypatch.setattr(related_remote.FILE, "path", tmp_path / "related")
     monkeypatch.setattr(Backups, "_keeper_config", lambda _: None)
     monkeypatch.setattr(systemd_unit, "ensure", lambda *given: told.append(given[2]))
