@@ -68,16 +68,21 @@ class Claimant(msgspec.Struct, frozen=True):
     backups_off: bool = False
 
     def to_owner(
-        self, cluster_id: int, clusters: Iterable[int] = (), listing: Listing | None = None
+        self,
+        cluster_id: int,
+        clusters: Iterable[int] = (),
+        listing: Listing | None = None,
+        replaced: Iterable[EarlierCluster] = (),
     ) -> FolderOwner:
         """Return the owner record for this application, whose cluster has the given ID.
 
-        `listing` is the folder that the record is for, whose retention it carries over.
+        `listing` is the folder that the record is for, whose retention it carries over. `replaced`
+        says when clusters were replaced. Any other that is new to the folder counts from now.
         """
         others = tuple(f"{each:x}" for each in sorted(clusters) if each != cluster_id)
         place = self.application, self.model, self.model_uuid
         owner = FolderOwner(*place, f"{cluster_id:x}", self.token, others)
-        return _add_retention(owner, self.retention, listing or Listing(()))
+        return _add_retention(owner, self.retention, listing or Listing(()), replaced)
 
     def has_name_of(self, owner: FolderOwner) -> bool:
         """Return whether an owner record names this application, or an earlier namesake."""
@@ -324,7 +329,10 @@ def _name_owner(listing: Listing, folder: str) -> str:
 
 
 def _add_retention(
-    new: FolderOwner, options: RetentionOptions | None, listing: Listing
+    new: FolderOwner,
+    options: RetentionOptions | None,
+    listing: Listing,
+    replaced: Iterable[EarlierCluster],
 ) -> FolderOwner:
     """Return the record `new`, with what it must carry over from the folder's present record.
 
@@ -337,7 +345,8 @@ def _add_retention(
     old = listing.owner
     # Either clock may be behind, and the store's time is only that of its newest object.
     now = float(int(max(listing.listed_at, listing.store_time)))
-    known = {each.id: each for each in old.earlier} if old else {}
+    known = {each.id: EarlierCluster(each.id, each.replaced_at) for each in replaced}
+    known |= {each.id: each for each in old.earlier} if old else {}
     same = old is not None and _is_same_application(old, new, listing)
     before = old.retention if old else None
     signed = {f"{each.cluster_id:x}" for each in listing.signed}

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Sequence
 
     from backup.catalog.manifest import Manifest
-    from backup.catalog.owner import FolderOwner
+    from backup.catalog.owner import EarlierCluster, FolderOwner
 
 
 class Stored(msgspec.Struct, frozen=True):
@@ -48,6 +48,8 @@ class Stored(msgspec.Struct, frozen=True):
         memory: what this unit has seen in the folder before.
         has_keys: the application has signing keys, so an unsigned backup may be forged.
         secondary: `listing` is of the secondary remote alone.
+        replaced: then, the earlier clusters as the primary remote has recorded them. A backup that
+            is copied late must not start its cluster's `expiry.GRACE` again.
     """
 
     folder: str
@@ -57,6 +59,7 @@ class Stored(msgspec.Struct, frozen=True):
     memory: Remembered = msgspec.field(default_factory=Remembered)
     has_keys: bool = True
     secondary: bool = False
+    replaced: Sequence[EarlierCluster] = ()
 
 
 class Assessment(msgspec.Struct, frozen=True, dict=True):
@@ -174,7 +177,9 @@ class Assessment(msgspec.Struct, frozen=True, dict=True):
     def owner_record(self) -> FolderOwner:
         """The owner record that names this application and its clusters."""
         clusters = self.own_clusters & self.listing.cluster_ids
-        return self.claimant.to_owner(self.cluster_id, clusters, self.listing)
+        return self.claimant.to_owner(
+            self.cluster_id, clusters, self.listing, self.stored.replaced
+        )
 
     @property
     def is_claimed(self) -> bool:

@@ -214,7 +214,12 @@ class Replicator:
             if copies.has_owner_file:
                 file.expect()
         stored = Stored(
-            config.folder, copies, memory=memory, has_keys=bool(config.keys), secondary=True
+            config.folder,
+            copies,
+            memory=memory,
+            has_keys=bool(config.keys),
+            secondary=True,
+            replaced=primary.owner_record.earlier,
         )
         known = primary.own_clusters & primary.listing.cluster_ids
         return assess(stored, config.claimant, primary.cluster_id, known)

@@ -79,3 +79,9 @@ def test_archive_that_began_after_a_tied_backup_is_joined_to_a_backup():
     with seams.installed() as root:
         script = ("wait", "resume", "restore_slowly", "damage", "damage", "wait")
         assert history.play(root, 40031, script) == ""
+
+
+def test_replaced_cluster_expires_on_a_secondary_remote_that_got_it_late():
+    with seams.installed() as root:
+        script = ("recover", "wait", "recover", "compact", "toggle_copy")
+        assert history.play(root, 72691, script) == ""

@@ -58,6 +58,16 @@ def test_replaced_cluster_keeps_every_backup_for_a_week(folder):
     assert folder.expired_after(0.2) == [10, 20]
 
 
+def test_late_copy_does_not_start_the_week_again(folder):
+    replaced = folder.assess().owner_record.earlier
+    folder.now += 6 * DAY
+    copies = memory_store.Store()
+    memory_store.add(copies, 8, 40, NEW_KEYS, token="new")
+    listing = memory_store.folder(copies, NEW_KEYS).read()
+    found = assess(Stored("here", listing, secondary=True, replaced=replaced), folder.heir, 8)
+    assert [each.replaced_at for each in found.owner_record.earlier] == [replaced[0].replaced_at]
+
+
 def test_inherited_retention_ends_when_the_operator_sets_another(folder):
     assert "last=3" in expiry.describe_inherited(folder.assess())
     folder.claim(retention=RetentionOptions("last=2", DAY))
