@@ -32,6 +32,7 @@ from keeper.backups.retention import UnreadableManifests
 from keeper.backups.status import CopyStatus
 from keeper.host import REAL, KeeperHost
 from machine import files
+from values import juju_run
 
 if TYPE_CHECKING:
     import pathlib
@@ -304,9 +305,11 @@ def _copy(job: CopyJob, primary: rclone.Remote, remote: rclone.Remote, manifest:
         config.catalog(primary.with_rate_limit(pace)).get(manifest, path)
         found = snapshot_hash.digest(path)
         if (found.size, found.sha256) != (manifest.stored_size, manifest.stored_sha256):
+            verify = juju_run.quoted(config.application, f"verify-backup backup-id={manifest.id}")
             raise RemoteError(
                 error_map.Kind.CORRUPT,
-                f"backup {manifest.id} is damaged on the primary remote, so it was not copied",
+                f"backup {manifest.id} is damaged on the primary remote, so it was not copied. To "
+                f"mark it as damaged, so that no restore relies on it, run {verify}",
             )
         catalog = config.catalog(remote.with_rate_limit(pace))
         catalog.publish(manifest, path)

@@ -313,6 +313,9 @@ class Runner:
                 self.restore(**given)
         elif action == "create-backup":
             self.back_up(**given)
+        elif action == "verify-backup":
+            with self.command():
+                juju.build_operations().verify(given["backup_id"])
         elif action != "list-backups":
             raise Violation(f"the advice is not known: {command} for {app.options}")
 

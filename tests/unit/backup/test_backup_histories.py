@@ -85,3 +85,8 @@ def test_replaced_cluster_expires_on_a_secondary_remote_that_got_it_late():
     with seams.installed() as root:
         script = ("recover", "wait", "recover", "compact", "toggle_copy")
         assert history.play(root, 72691, script) == ""
+
+
+def test_advice_ends_the_copy_error_of_a_damaged_base_backup():
+    with seams.installed() as root:
+        assert history.play(root, 47759, ("heal", "corrupt", "heal", "toggle_copy")) == ""
