@@ -47,6 +47,17 @@ def test_scheduled_backups_are_taken_and_verified(cluster: Cluster):
     eventually(lambda: "Newest backup" in cluster.run("health").results["backups"], every=3)
 
 
+def test_keeper_compares_a_created_backup(cluster: Cluster):
+    task = cluster.run("create-backup", wait=180)
+    assert any("The keeper will compare" in line for line in task.log)
+    made = task.results["backup"]["id"]
+    eventually(
+        lambda: any(each["id"] == made and each["compared"] for each in listed(cluster)),
+        timeout=300,
+        every=3,
+    )
+
+
 def test_verified_backup_matches_cluster_hash(cluster: Cluster):
     made = cluster.run("create-backup", wait=180).results["backup"]
     proof = cluster.run("verify-backup", wait=180, backup_id=made["id"]).results["proof"]
