@@ -98,9 +98,9 @@ Prometheus with the charm's alerts, and no operator. After 15 minutes, 90% of it
 The figure for idle keepers is the median of ten alternating pairs of 10 s with 16 writers, and is
 only approximate.
 
-**Sizing.** The keys are in 100 namespaces, and every fifth has an older version. These figures and
-those of `remote-traffic` are medians of three runs. The other restores are single runs, on values
-of 512 KiB. An extrapolated value continues the line through the two measured sizes. A new unit is
+**Sizing.** The keys are in 100 namespaces, and every fifth has an older version. These figures are
+medians of three runs. The other restores are single runs, on values of 512 KiB.
+An extrapolated value continues the line through the two measured sizes. A new unit is
 timed from when it has its packages until it is a voter. `undelete` uses the cluster's own history.
 
 **By hand,** a backup is `etcdctl snapshot save`, `zstd -1` and `rclone copy`. A verification
@@ -147,6 +147,15 @@ miss objects that share a revision. Other keys are written in batches.
 
 **A revert** also reads the current values, but has no deletion to search for, and no pause before
 the namespace appears. Its goal is the time of `undelete` for as many keys.
+
+**Requests** are counted with rclone 1.60, on a simulated S3 without encryption, for one hour's
+work at the default intervals. With steady writes, each of the hour's 360 segments is uploaded,
+downloaded to verify it, and deleted. Without writes, most requests are listings and heartbeats.
+
+A standby's primary misses both goals. It uploads an index with each segment, and a segment at
+least every minute, which shows the standby that it is running. Each of its three units also looks
+for a promotion every 30 seconds, which alone is 0.26 million requests a month. Fewer requests
+would delay the standby, or the end of the primary after a promotion.
 
 **Encryption** may add a fifth to a backup or a restore. With 64 MiB on two cores, `make bench
 BENCH=encryption` measured 1.19 times the clear-text time for `create-backup`, and 0.95 times for a
