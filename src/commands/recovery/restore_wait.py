@@ -1,7 +1,7 @@
 """Wait for the outcome of a restore, for `etcd-admin restore --wait`.
 
 On every reconcile, the charm writes the state of the current cluster and of any restore to the
-file `launcher.PLACE`. This module polls that file instead of running hooks, because hooks would
+file of `AdminConfig`. This module polls that file instead of running hooks, because hooks would
 compete with the restore for Juju's machine lock.
 """
 
