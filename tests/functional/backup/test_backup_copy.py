@@ -83,11 +83,12 @@ def test_failures_of_secondary_remote_do_not_affect_backups(unit, etcd, s3, copy
 
     own.pin(status.newest, "before the upgrade", "etcd/0")
     odd.refusals = [store_proxy.Refusal("DELETE", 403, "AccessDenied", "object lock")]
-    unit.write(replace(unit.config, retention="last=1", interval=3601.0))
+    config = replace(unit.config, retention="last=1", interval=3601.0)
+    unit.write(config)
     third = take(unit, etcd, s3, "the only one that is to stay")
     locked = unit.until(lambda s: s.copies == 3)
     assert locked.copy_error == ""
-    listing = replace(own, claimant=unit.config.claimant).recovery_points().listing
+    listing = replace(own, claimant=config.claimant).recovery_points().listing
     assert {m.id: listing.copy_state(m.id) for m in listing.manifests} == {
         third: "yes",
         second: "locked",
