@@ -50,6 +50,7 @@ class Process:
         self._auth = AuthState(base.auth_revision, base.auth_enabled)  # the last that it saw
         self.reached, self.changed_at = 0, CLOCK.world.now  # by its own segments
         CLOCK.world.machine.archiver = self
+        duties.check_archiver_start(CLOCK.world)
 
     def step(self) -> None:
         """Exit if another unit is elected. Otherwise write a segment, and upload the spool."""
@@ -141,7 +142,11 @@ class Writer:
         header = structs.replace(header, began=at, ended=at, **facts)
         self._finished = True
         if process := world.machine.archiver:
-            duties.check_new_segment(world, header, process.reached, world.now - self._opened_at)
+            seconds = world.now - self._opened_at
+            # A store that is behind gets fewer, larger segments.
+            least = process._config.archive_interval if process._archiver._spool.idle else 60
+            require(seconds >= least, "a segment is finished early", seconds)
+            duties.check_new_segment(world, header, process.reached, seconds)
             process.reached = self.last
             process.changed_at = world.now if self.size else process.changed_at
         deployment = world.machine.app.deployment

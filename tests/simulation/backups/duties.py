@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING
 from backup import archiver_status
 from backup.catalog import write_access
 from backup.catalog.manifest import Manifest
-from backup.catalog.owner import FolderOwner
 from backup.local import policy as local_policy
 from simulation.backups import promises, records
 from simulation.backups.world import DAY, HOUR, WEEK, require
@@ -102,6 +101,14 @@ def check_local_poll(world: World, before: list[LocalSnapshot], now: list[LocalS
         require(now == kept, "the wrong local snapshots are kept")
 
 
+def check_archiver_start(world: World) -> None:
+    """Check, even after faults, that the folder knows the cluster of a new archiver."""
+    if "listing" in world.requests and not find_last_backup(world):
+        owner = records.read_owner(world, world.buckets["primary"])
+        named = owner and int(owner.cluster_id, 16) == world.machine.app.cluster.id
+        require(named, "an archiver starts before the folder is claimed")
+
+
 def check_archiver_step(world: World) -> None:
     """Check that the archiver has stored every change."""
     app = world.machine.app
@@ -140,8 +147,6 @@ def check_put(world: World, name: str, data: bytes, bucket: Bucket) -> None:
     if content == data and not world.commanding:
         renewed = name.endswith(".pin.json") and world.now < at + 11 * HOUR
         require(not (renewed or name.endswith("owner.json")), "an object is written again", name)
-    if "/owner." in name:
-        records.check_new_owner_file(world, bucket, FolderOwner.from_json(data.decode()))
     require(content is None or not name.endswith((".seg", ".db")), "data is stored again", name)
     snapshot = world.snapshots.get(name.rpartition("/")[2].removesuffix(".json"))
     if snapshot and bucket is world.buckets["copy"]:
@@ -172,6 +177,11 @@ def check_caught_up(world: World) -> None:
     states = promises.find_restorable(copies.backups.values(), copies.segments.values())
     archived = app.cluster.head in states or not app.options["archive_interval"]
     require(archived, "the archive has no copy")
+    verified = (folder.backups[each] for each in folder.verified)
+    lacking = promises.find_restorable(verified, folder.segments.values()) - states
+    since = world.now - app.options["archive_retention"] + _SLACK
+    lacking = [s for s in lacking if s.written_at > since and app.cluster.head.at(s.revision) is s]
+    require(not lacking or not app.options["archive_interval"], "a point has no copy", lacking)
     status = next(m.keeper.status for m in app.machines if m.keeper.status.role == "holder")
     require(status.copies, "the status lacks the copies")
 

@@ -132,6 +132,7 @@ class Client:
         if (cluster.key.mod_revision if cluster.key else 0) != before:
             return 0
         CLOCK.world.write(1, cluster)
+        CLOCK.world.requests.append("election")
         cluster.key = KeyValue(key.encode(), value.encode(), 1, cluster.head.revision, 1, lease)
         return cluster.head.revision
 

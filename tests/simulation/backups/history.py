@@ -7,7 +7,7 @@ import shutil
 from typing import TYPE_CHECKING
 
 from backup.catalog import write_access
-from simulation.backups import duties, invariants, juju, promises, store
+from simulation.backups import duties, invariants, juju, leftovers, promises, store
 from simulation.backups.events import CALM, FAULTS, ORDINARY, Events
 from simulation.backups.world import CLOCK, DAY, HOUR, Violation, World
 
@@ -192,6 +192,8 @@ class History(Events):
         copies = promises.read_folder(world, world.buckets["copy"], app.options["folder"])
         if app.options["copy"] and status.verified_id not in copies.backups:
             return "" if world.corrupted else "the newest verified backup has no copy"
+        if app.options["copy"] and (name := leftovers.find_truncated_copy(world)):
+            return f"the copy of {name} is cut off"
         follows = self.standby and self.standby.config.folder == app.options["folder"]
         follows = follows and not (world.reverted or world.corrupted)
         if follows and not self._is_current(self.poll_standby()):

@@ -12,7 +12,7 @@ from backup.admin import current_status
 from backup.catalog import write_access
 from backup.local.store import LocalStore
 from cluster.analysis import revision_bump
-from simulation.backups import juju, promises
+from simulation.backups import juju, promises, records
 from simulation.backups.world import CLOCK, Violation, require
 
 if TYPE_CHECKING:
@@ -58,6 +58,7 @@ def check_latest(world: World, *, faultless: bool) -> None:
     if app.options["remote"]:
         _check_newest_on_remote(world, chosen, found)
         _check_base(world, chosen, found)
+        records.check_warnings(world, " ".join(chosen.warnings), found)
         world.random.choice((_check_recovery, _check_plain_backup))(world, chosen, found)
         return
     for machine in app.machines if not chosen.warnings and not world.reverted else ():
@@ -162,6 +163,8 @@ def check_named_backup(world: World) -> None:
             found = juju.choose_source(backup_id=alias).source.id
         except juju.REFUSALS as error:  # If there is newer data, the message offers the backup.
             found = "".join(re.findall(r"anyway, .* backup-id=(\S+)", str(error)))
+            helpful = names or re.search("list-backups|verify-backup", str(error))
+            require(helpful, "a refusal does not say how to find a backup", error)
         require(found == "".join(names[:1]), "a name selects the wrong backup", (alias, found))
 
 

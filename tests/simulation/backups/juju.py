@@ -155,6 +155,8 @@ def choose_source(**params: object) -> Chosen:
     charm = types.SimpleNamespace(build_backups=build_backups)
     params = {name.replace("_", "-"): value for name, value in params.items()}
     with restore_source.open_source(charm, node, params) as found:
+        for each in found.warnings:
+            CLOCK.world.log(each)
         return Chosen(found.detail, found.warnings, "; ".join((*found.warnings, *found.notes)))
 
 

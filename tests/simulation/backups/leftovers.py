@@ -110,3 +110,17 @@ def check_archive_is_copied(world: World) -> None:
     for name, each in records.read_folder(world, "primary").segments.items():
         if each.header.cluster_id == app.cluster.id and each.ended > since:
             require(name in copied, "a segment is not copied", name)
+
+
+def find_truncated_copy(world: World) -> str:
+    """Return the name of a segment whose copy is cut off, although it can be copied again."""
+    primary, copy = world.buckets["primary"], world.buckets["copy"]
+    # An unreadable manifest stops the pruning of segments that are no longer worth copying.
+    if copy.locked_for or any(".json" in name for name in copy.originals):
+        return ""
+    for name, original in copy.originals.items():
+        sound, stored = (each.objects.get(name, (b"",))[0] for each in (primary, copy))
+        ours = name.startswith(f"{world.app.options['folder']}/archive/")
+        if ours and sound == original and 0 < len(stored) < len(sound):
+            return name
+    return ""

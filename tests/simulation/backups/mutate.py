@@ -34,8 +34,10 @@ if TYPE_CHECKING:
 
 MODULES = (
     *("backup.catalog.write_access", "backup.continuity.assessment", "backup.continuity.expiry"),
-    *("backup.pitr.choice", "backup.pitr.pruning"),
-    *("keeper.backups.policy", "keeper.backups.copy_policy", "backup.local.policy"),
+    *("backup.continuity.forks", "backup.continuity.left_out", "backup.continuity.vanished"),
+    *("backup.pitr.choice", "backup.pitr.pruning", "backup.pitr.recovery_points"),
+    *("backup.schedule", "backup.local.policy"),
+    *("keeper.backups.policy", "keeper.backups.copy_policy"),
     *("keeper.archiver.policy", "keeper.archiver.start"),
 )
 _OPPOSITES = (

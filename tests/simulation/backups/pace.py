@@ -3,6 +3,7 @@
 The checks see a keeper's status, and its requests to the stores (`World.requests`). A request is a
 `listing`, an `archive listing`, a `backup`, a `deletion`, a `sweep` of interrupted uploads, a
 `heartbeat`, a `segment` or another `write`. Those to the secondary remote begin with `copy`.
+`election` marks when the unit won that.
 """
 
 from __future__ import annotations
@@ -11,6 +12,8 @@ import collections
 import itertools
 import math
 from typing import TYPE_CHECKING, Any, NamedTuple
+
+from msgspec import structs
 
 from backup.catalog.manifest import Manifest
 from simulation.backups import leftovers, promises, records
@@ -26,6 +29,7 @@ if TYPE_CHECKING:
 _STEP = 30.0  # seconds that can pass within one step
 _HEARTBEAT = 120.0
 _ROUND = 600.0  # seconds between two rounds of copying if nothing happens
+_WORK = ("listing", "archive listing", "backup", "sweep")
 _COPYING, _VERIFYING = "secondary-copy", "verification"
 
 
@@ -49,6 +53,7 @@ class Pace:
         self._last: dict[str, float] = collections.defaultdict(lambda: -math.inf)  # by request
         self._config: Any = None  # in the last step
         self._was_calm = False
+        self._used_folder = ""  # the last in which it has listed its own backups
         self._owner: FolderOwner | None = None  # after the last step that listed the folder
         self._verifying: set[str] = set()  # the backups that a verification may be reading
         self._round: tuple[object, ...] = ()  # what the last round of copying may have known
@@ -77,6 +82,11 @@ class Pace:
         if new_archiver or machine.config != self._config:
             # The archive or its retention may have changed.
             self._last.pop("archive listing", None)
+        _log_changes(world, before.status, status)
+        _check_order(requests)
+        records.check_copy_error(status.copy_error)
+        if "listing" in requests:
+            self._check_share()
         if works and not (world.skewed or world.on_request):
             self._check_heartbeat(requests)
         if works and world.is_calm and self._was_calm:
@@ -85,10 +95,8 @@ class Pace:
             self._check_pruning(requests)
             self._check_verification(requests, started=_VERIFYING in started)
             self._check_round_is_due(started=_COPYING in started)
-        if works and world.is_calm and "listing" in requests:
-            records.check_status(world)
         if works and "listing" in requests:
-            records.check_denial(world, status.write_denial)
+            records.check_status(world)
         if _VERIFYING in started:
             self._verifying = leftovers.find_verified_pair(world)
         elif _VERIFYING not in before.tasks and "listing" in requests:
@@ -110,6 +118,17 @@ class Pace:
         status = self._world.machine.keeper.status
         return status.role == "holder" and not status.write_denial
 
+    def _check_share(self) -> None:
+        """Check that a share whose backups this keeper has seen is not taken for a new one."""
+        world, status = self._world, self._world.machine.keeper.status
+        folder = world.machine.config.folder
+        if folder == self._used_folder and world.buckets["primary"].settings.local_folders:
+            names = (n for n in self._before.objects if n.startswith(f"{folder}/snapshots/"))
+            if all("/heartbeat" in each for each in names):
+                require(status.write_denial or status.error, "a bare mount point gets backups")
+        if status.newest and not (status.write_denial or status.error) and self._before.owner:
+            self._used_folder = folder
+
     def _check_heartbeat(self, requests: list[str]) -> None:
         """Check that the owner's elected unit, and no other, says every two minutes that it runs.
 
@@ -129,17 +148,15 @@ class Pace:
             require(not owns or status.mismatch == "missing", "a heartbeat is late")
 
     def _check_listings(self, requests: list[str]) -> None:
-        """Check that the folder is listed in time, before each change, and only for a reason."""
+        """Check that the folder is listed in time, and only for a reason."""
         machine, before = self._world.machine, self._before
         status, age = before.status, self._age("listing")
         same_election = before.election_key and before.election_key is machine.app.cluster.key
         same_election = same_election and status.role == machine.keeper.status.role
-        work = [r for r in requests if r in ("listing", "archive listing", "backup", "sweep")]
+        work = [r for r in requests if r in _WORK]
         if before.owner != self._owner and work[:2] == ["listing", "listing"]:
             del work[0]  # A new owner file calls for a second listing, with its heartbeat.
-        for previous, each in itertools.pairwise(("", *work)):
-            if each in ("backup", "sweep"):
-                require(previous == "listing", "the folder is changed by an old listing", work)
+        for previous, each in itertools.pairwise(work):
             repeated = previous == each and (same_election or each != "listing")
             require(not repeated, "a listing is repeated", work)
         if machine.config != self._config or not same_election:
@@ -299,6 +316,21 @@ class Pace:
             require(requests["copy sweep"] == 1, "copies are not pruned once", requests)
             leftovers.check_folder(world, "copy", before, needed)
             leftovers.check_archive_is_copied(world)
+
+
+def _log_changes(world: World, before: Status, now: Status) -> None:
+    if world.trace is not None:
+        old, new = structs.asdict(before), structs.asdict(now)
+        changes = {name: value for name, value in new.items() if value != old[name]}
+        world.log(f"reports {changes}")
+
+
+def _check_order(requests: list[str]) -> None:
+    """Check that nothing slow, and no election, comes between a listing and a change by it."""
+    work = [r for r in requests if r in (*_WORK, "election")]
+    for previous, each in itertools.pairwise(("", *work)):
+        if each in ("backup", "sweep"):
+            require(previous == "listing", "the folder is changed by an old listing", work)
 
 
 def _read_newest_manifest(world: World) -> Manifest:

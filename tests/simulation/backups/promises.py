@@ -2,6 +2,7 @@
 
 A promise ends when its time is over, or when the operator sets another retention. Each deletion
 is judged against what the store holds at that time, so a fault of the store breaks no promise.
+A keeper cannot tell whether its clock is fast, so only time that a listing has shown counts.
 """
 
 from __future__ import annotations
@@ -94,7 +95,7 @@ def find_restorable(backups: Iterable[Snapshot], segments: Iterable[Changes]) ->
     return found
 
 
-def find_promise(world: World, folder: Folder, backup_id: str) -> str:
+def find_promise(world: World, folder: Folder, backup_id: str, now: float) -> str:
     """Return which backup it is that must not expire yet, or "" if it may."""
     app, backup = world.machine.app, folder.backups[backup_id]
     if backup_id in folder.pinned:
@@ -104,13 +105,13 @@ def find_promise(world: World, folder: Folder, backup_id: str) -> str:
     ours = {name: b for name, b in folder.backups.items() if b.deployment in app.heir_of}
     counted = {name: each for name, each in ours.items() if name not in folder.pinned}
     retention = _find_options(world, backup.deployment)[0]
-    if retention and backup_id in select_kept(retention, counted, world.now):
+    if retention and backup_id in select_kept(retention, counted, now):
         own = backup.deployment == app.deployment
         return "a backup that it keeps" if own else "an inherited backup"
-    if world.now < world.replaced_at.get(backup.cluster_id, -WEEK) + WEEK:
+    if now < world.replaced_at.get(backup.cluster_id, -WEEK) + WEEK:
         return "a backup of the replaced cluster"
     on_demand = [name for name, each in ours.items() if each.on_demand][:ON_DEMAND]
-    if backup_id in on_demand and world.now < backup.taken_at + WEEK:
+    if backup_id in on_demand and now < backup.taken_at + WEEK:
         return "a backup that was taken on demand"
     return ""
 
@@ -123,17 +124,24 @@ def check_deletion(world: World, name: str, bucket: Bucket) -> None:
     place, _, file = name.partition("/archive/" if name.endswith(".seg") else "/snapshots/")
     folder = read_folder(world, bucket, place)
     backup_id = file.removesuffix(".json")
-    if backup_id in folder.backups and (promise := find_promise(world, folder, backup_id)):
+    promise = backup_id in folder.backups and find_promise(
+        world, folder, backup_id, bucket.listed_at
+    )
+    if promise:
         raise Violation(f"retention deletes {promise}: {backup_id}")
     if world.reverted or world.skewed or not folder.segments:
         return
     backups = (each for key, each in folder.backups.items() if key != backup_id)
     segments = (each for key, each in folder.segments.items() if key != name)
-    lost = find_restorable(folder.backups.values(), folder.segments.values())
-    lost -= find_restorable(backups, segments)
+    before = find_restorable(folder.backups.values(), folder.segments.values())
+    lost = before - find_restorable(backups, segments)
+    newest = max(before, key=lambda each: each.number) if lost else None
+    if newest in lost and world.machine.app.cluster.head.at(newest.revision) is newest:
+        raise Violation(f"retention deletes the newest data: {name}")
+    now = max(each.listed_at for each in world.buckets.values())
     for each in folder.segments.values() if lost else ():
         period = _find_options(world, each.deployment)[1]
-        within = world.now < each.ended + period - HOUR / 60
+        within = now < each.ended + period - HOUR / 60
         if within and each.state and lost.intersection(each.state.since(each.header.first - 1)):
             own = each.deployment == world.machine.app.deployment
             raise Violation(f"retention deletes {'a' if own else 'an inherited'} change: {name}")

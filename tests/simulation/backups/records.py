@@ -1,8 +1,10 @@
-"""Checks that what the charm records and reports is true: statuses, denials and the owner file."""
+"""Checks that the charm's statuses, messages and owner files are true."""
 
 from __future__ import annotations
 
 import contextlib
+import datetime
+import re
 from typing import TYPE_CHECKING, Any
 
 from backup.catalog.owner import EarlierCluster, FolderOwner, RetentionOptions
@@ -11,7 +13,7 @@ from simulation.backups.world import HOUR, require
 
 if TYPE_CHECKING:
     from simulation.backups.store import Bucket
-    from simulation.backups.world import Application, World
+    from simulation.backups.world import Application, Snapshot, World
 
 _SLACK = 120.0  # seconds that can pass between a listing and its use
 
@@ -42,6 +44,9 @@ def find_owner(world: World, bucket: Bucket) -> Application | None:
 def check_status(world: World) -> None:
     """Check the status of a keeper that has just listed its folder."""
     app, status = world.machine.app, world.machine.keeper.status
+    check_denial(world, status.write_denial)
+    if not world.is_calm:
+        return
     bucket = world.buckets["primary"]
     folder = read_folder(world, "primary")
     current = [n for n, each in folder.backups.items() if each.cluster_id == app.cluster.id]
@@ -81,6 +86,10 @@ def check_copy_status(status: Any, copies: promises.Folder) -> None:
     require(true, "the status has the wrong copies", status)
 
 
+def check_copy_error(message: str) -> None:
+    require("time=latest" not in message, "a fault of the copies calls for a restore", message)
+
+
 def check_denial(world: World, message: str) -> None:
     """Check the reason for which an application may not write, or may not take a folder over."""
     app, bucket = world.machine.app, world.buckets["primary"]
@@ -96,22 +105,59 @@ def check_denial(world: World, message: str) -> None:
     if owner is None or "belongs to" not in message:
         return
     require(f"({owner.model})" in message, "a denial names the wrong owner", message)
+    running = "may still be running" in message
+    require(not running or owner.model != app.model, "a namesake is called running", message)
     place = f"{app.options['folder']}/snapshots/"
     times = {name: at for name, (_, at) in bucket.objects.items() if name.startswith(place)}
     beats = [at for name, at in times.items() if "/heartbeat" in name]
     silence = world.now - max(times.values())
     period = HOUR if bucket.locked_for or not beats else 120.0
+    for text in re.findall(r"(?:over at|again after) (\S+)Z", message) if beats else ():
+        at = datetime.datetime.fromisoformat(f"{text}+00:00").timestamp()
+        fair = max(beats) + 240 <= at < max(times.values()) + 2 * period + _SLACK
+        require(fair, "an heir is given the wrong time", message)
     if silence > 2 * period + _SLACK:
-        require("may still be running" not in message, "a lost owner blocks its folder", message)
+        require(not running, "a lost owner blocks its folder", message)
         require(off or "take-over=" in message, "no way to a lost owner's folder", message)
     elif beats and world.now < max(beats) + 2 * period and owner.model != app.model:
         require("take-over=" not in message, "a running owner is called gone", message)
 
 
-def check_new_owner_file(world: World, bucket: Bucket, new: FolderOwner) -> None:
+def check_warnings(world: World, text: str, found: Snapshot) -> None:
+    """Check that `time=latest`, which has `found` its data, warns of exactly what is so."""
+    app, bucket = world.machine.app, world.buckets["primary"]
+    if "went back in time" in text:
+        require(world.reverted or world.skewed, "a warning invents a revert", text)
+    if "before the last restore" in text:
+        require(found.cluster_id != app.cluster.id, "current data is called replaced", text)
+    if "data is from another cluster" in text:
+        require(found.deployment != app.deployment, "own data is called foreign", text)
+    elif found.cluster_id != app.cluster.id:
+        require("before the last restore" in text, "data of another cluster has no warning", text)
+    if world.reverted or world.skewed or world.tampered_at:
+        return
+    folder = promises.read_folder(world, bucket, app.options["folder"])
+    if "is not used" in text and not (world.known_damaged or world.tied):
+        require(len(app.heir_of) > 1 or world.other, "a sound backup is called unusable", text)
+    if "backups of another cluster" in text:
+        deployments = {each.deployment for each in world.snapshots.values()}
+        require(deployments - {found.deployment}, "a warning invents another cluster", text)
+    headers = (each.header for each in folder.segments.values())
+    end = max((each.last for each in headers if each.cluster_id == found.cluster_id), default=0)
+    lost = f"revisions {found.state.revision + 1} to {end} cannot be restored"
+    if end > found.state.revision:
+        require(lost in text, "no warning names the revisions after a gap", text)
+    else:
+        require("cannot be restored" not in text, "a warning invents a gap", text)
+
+
+def check_new_owner_file(world: World, bucket: Bucket, content: bytes) -> None:
     """Check that an owner file names the application's clusters, and carries their terms over."""
     app, old = world.machine.app, read_owner(world, bucket)
+    new = FolderOwner.from_json(content.decode())
     if old is None or new.retention is None or bucket is not world.buckets["primary"]:
+        return
+    if world.skewed or world.reverted or world.tampered_at:
         return
     before = world.deployments[old.token]
     backups = promises.read_folder(world, bucket, app.options["folder"]).backups.values()

@@ -16,7 +16,7 @@ from cluster.model.generation import Generation, Source, SourceDetail, Survivor
 from keeper.backups.scheduler import BackupScheduler
 from keeper.local_snapshots import LocalSnapshots
 from keeper.standby.tasks import StandbyTasks
-from simulation.backups import duties, etcd, invariants, juju
+from simulation.backups import duties, etcd, invariants, juju, records
 from simulation.backups.pace import Pace
 from simulation.backups.world import DAY, FOLDER, HOUR, Application, Killed, Machine, Violation
 from support.any_record import replace
@@ -325,6 +325,8 @@ class Runner:
             app.heir_of |= {each.deployment for each in world.deployments.values()}
         with self.command():
             juju.build_operations().create(lambda _: None, **params)
+        if params.get("take_over"):
+            records.check_denial(world, app.message)
 
     def draw_options(self) -> dict:
         """Return random options for a deployment."""

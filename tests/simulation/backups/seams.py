@@ -41,7 +41,7 @@ from hook.restore import sharing
 from machine import codec, files
 from machine.state_file import StateFile
 from simulation.backups import archiver, etcd, store
-from simulation.backups.world import CLOCK, Violation
+from simulation.backups.world import CLOCK, Violation, require
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator
@@ -66,6 +66,7 @@ class _Pool(contextlib.nullcontext):
 
 
 def _spawn(task: background.Task, target: Callable[[], None]) -> None:
+    require(not task.running, "a task is started twice", task._name)
     CLOCK.world.machine.tasks[task] = target
 
 

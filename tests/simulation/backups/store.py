@@ -12,7 +12,7 @@ from backup.remote.encryption import Encryption
 from backup.remote.error_map import Kind, RemoteError
 from backup.remote.settings import RemoteSettings
 from keeper import host
-from simulation.backups import duties
+from simulation.backups import duties, records
 from simulation.backups.world import CLOCK
 
 if TYPE_CHECKING:
@@ -35,6 +35,7 @@ class Bucket:
         originals: the earlier content of each damaged object.
         keys: the key of the passphrase with which each object was written, or "".
         locked_for: the seconds for which an object can be neither overwritten nor deleted.
+        listed_at: the time of the newest object that any listing has shown.
     """
 
     def __init__(self, settings: RemoteSettings) -> None:
@@ -44,7 +45,7 @@ class Bucket:
         self.unmounted: dict[str, tuple[bytes, float]] | None = None
         self.keys: dict[str, str] = {}
         self.down = self.read_only = False
-        self.locked_for = 0.0
+        self.locked_for = self.listed_at = 0.0
 
     def is_locked(self, name: str) -> bool:
         return name in self.objects and CLOCK.world.now < self.objects[name][1] + self.locked_for
@@ -52,6 +53,7 @@ class Bucket:
     def describe(self, name: str, place: str) -> lsjson.RemoteObject:
         """Return the entry of an object in a listing of the folder `place`."""
         data, at = self.objects[place + name]
+        self.listed_at = max(self.listed_at, at)
         key, known = self.keys.get(place + name, ""), self.settings.passphrases
         if key == known.current:
             return lsjson.RemoteObject(name, len(data), at, key=key)
@@ -197,6 +199,8 @@ class Remote:
         if self._bucket.keys.get(self._place + name, "") == key:
             self._check_unlocked(name)
         CLOCK.world.on_change("put", self._place + name, self._bucket)
+        if "/owner." in self._place + name:
+            records.check_new_owner_file(CLOCK.world, self._bucket, data)
         if CLOCK.world.is_calm:
             duties.check_put(CLOCK.world, self._place + name, data, self._bucket)
         self._bucket.keys[self._place + name] = key
