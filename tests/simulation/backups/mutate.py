@@ -47,7 +47,7 @@ _OPPOSITES = (
 )
 _SWAPS = {**dict(_OPPOSITES), **{second: first for first, second in _OPPOSITES}}
 _CALLS = {"min": "max", "max": "min", "any": "all", "all": "any"}
-_CPU_LIMIT = 2.0  # seconds after which a history counts as hung
+_CPU_LIMIT = 2.0  # seconds after which a history or a call counts as hung
 
 
 class Mutant(NamedTuple):
@@ -145,9 +145,15 @@ def applied(mutant: Mutant) -> Generator[None]:
 def _play(root: pathlib.Path, seed: int) -> tuple[str, list[str]]:
     """Return a history's violation, or "", and its trace."""
     trace: list[str] = []
+    with _time_limit():
+        return history.play(root, seed, trace=trace), trace
+
+
+@contextlib.contextmanager
+def _time_limit() -> Generator[None]:
     signal.setitimer(signal.ITIMER_VIRTUAL, _CPU_LIMIT)
     try:
-        return history.play(root, seed, trace=trace), trace
+        yield
     finally:
         signal.setitimer(signal.ITIMER_VIRTUAL, 0)
 
@@ -162,8 +168,10 @@ def _call(code: types.CodeType, frame: types.FrameType) -> object:
     keywords = code.co_varnames[code.co_argcount :][: code.co_kwonlyargcount]
     function = types.FunctionType(code, frame.f_globals)
     try:
-        return function(*values, **{each: frame.f_locals[each] for each in keywords})
-    except Exception as error:
+        with _time_limit():
+            result = function(*values, **{each: frame.f_locals[each] for each in keywords})
+            return list(result) if isinstance(result, types.GeneratorType) else result
+    except (Exception, Violation) as error:
         return repr(error)
 
 
