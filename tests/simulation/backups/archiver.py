@@ -149,6 +149,8 @@ class Writer:
             duties.check_new_segment(world, header, process.reached, seconds)
             process.reached = self.last
             process.changed_at = world.now if self.size else process.changed_at
+        else:
+            require(world.now == self._opened_at, "a stopping archiver waits for more changes")
         deployment = world.machine.app.deployment
         content = world.add_file(Changes(header, self._state, deployment, world.now))
         self._path.write_bytes(content)

@@ -55,16 +55,15 @@ def check_latest(world: World, *, faultless: bool) -> None:
     app = world.machine.app
     if faultless and not all(any(e in w for e in _ORDINARY_WARNINGS) for w in chosen.warnings):
         raise Violation(f"a guard fires without a fault: {chosen.warnings}")
+    records.check_warnings(world, " ".join(chosen.warnings), found)
+    for machine in app.machines if found.deployment == app.deployment else ():
+        for each in LocalStore(machine.data_root).read_sound():
+            newer = each.manifest.revision > found.state.revision
+            require(not newer, "latest passes over a local snapshot", each.id)
     if app.options["remote"]:
         _check_newest_on_remote(world, chosen, found)
         _check_base(world, chosen, found)
-        records.check_warnings(world, " ".join(chosen.warnings), found)
         world.random.choice((_check_recovery, _check_plain_backup))(world, chosen, found)
-        return
-    for machine in app.machines if not chosen.warnings and not world.reverted else ():
-        for each in LocalStore(machine.data_root).read():
-            if each.manifest.revision > found.state.revision:
-                raise Violation(f"latest passes over another unit's snapshot: {each.id}")
 
 
 def _check_newest_on_remote(world: World, chosen: juju.Chosen, found: Snapshot) -> None:
@@ -218,6 +217,9 @@ def check_change(world: World, verb: str, name: str, bucket: Bucket) -> None:
         promises.check_deletion(world, name, bucket)
     elif verb == "put" and file.startswith("owner."):
         _check_new_owner(world, bucket, folder)
+    elif verb == "put" and file.startswith("heartbeat") and "listing" in world.requests:
+        owner = records.find_owner(world, bucket)
+        require(not owner or owner.model == app.model, "a heartbeat keeps another owner alive")
     if verb == "put" and bucket is world.buckets["primary"] and file:
         reverted = f"{folder}/snapshots/reverted-{app.cluster.id:x}" in bucket.objects
         if reverted and file.endswith(".db"):

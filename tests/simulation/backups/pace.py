@@ -83,14 +83,16 @@ class Pace:
             # The archive or its retention may have changed.
             self._last.pop("archive listing", None)
         _log_changes(world, before.status, status)
+        require(wait > 0, "the keeper polls without a pause", wait)
         _check_order(requests)
+        records.check_alarm(world, before.status)
         records.check_copy_error(status.copy_error)
         if "listing" in requests:
             self._check_share()
         if works and not (world.skewed or world.on_request):
             self._check_heartbeat(requests)
         if works and world.is_calm and self._was_calm:
-            require(0 < wait <= 5, "the next poll is not due within seconds", wait)
+            require(wait <= 5, "the next poll is not due within seconds", wait)
             self._check_listings(requests)
             self._check_pruning(requests)
             self._check_verification(requests, started=_VERIFYING in started)

@@ -7,11 +7,13 @@ import datetime
 import re
 from typing import TYPE_CHECKING, Any
 
+from backup.catalog.manifest import Manifest
 from backup.catalog.owner import EarlierCluster, FolderOwner, RetentionOptions
 from simulation.backups import promises
-from simulation.backups.world import HOUR, require
+from simulation.backups.world import HOUR, WEEK, require
 
 if TYPE_CHECKING:
+    from backup.keeper_files import Status
     from simulation.backups.store import Bucket
     from simulation.backups.world import Application, Snapshot, World
 
@@ -86,6 +88,24 @@ def check_copy_status(status: Any, copies: promises.Folder) -> None:
     require(true, "the status has the wrong copies", status)
 
 
+def check_refusal(world: World, message: str) -> None:
+    app = world.machine.app
+    if "there is no backup on the remote" in message and app.options["remote"]:
+        stored = promises.read_folder(world, world.buckets["primary"], app.options["folder"])
+        require(not stored.backups or world.corrupted, "a refusal hides backups", message)
+
+
+def check_alarm(world: World, before: Status) -> None:
+    """Check that a loss is reported until it is a week old, is accepted, or is undone."""
+    status, objects = world.machine.keeper.status, world.buckets["primary"].objects
+    accepted = any("/deleted." in name for name in objects)
+    if accepted or world.skewed or status.role == "off" or world.now > before.vanished_at + WEEK:
+        return
+    for each in {*before.vanished} - {*status.vanished}:
+        is_back = f"{world.machine.config.folder}/snapshots/{each}.db" in objects
+        require(is_back, "the alarm about a vanished backup ends early", each)
+
+
 def check_copy_error(message: str) -> None:
     require("time=latest" not in message, "a fault of the copies calls for a restore", message)
 
@@ -134,14 +154,26 @@ def check_warnings(world: World, text: str, found: Snapshot) -> None:
         require(found.deployment != app.deployment, "own data is called foreign", text)
     elif found.cluster_id != app.cluster.id:
         require("before the last restore" in text, "data of another cluster has no warning", text)
-    if world.reverted or world.skewed or world.tampered_at:
-        return
-    folder = promises.read_folder(world, bucket, app.options["folder"])
-    if "is not used" in text and not (world.known_damaged or world.tied):
-        require(len(app.heir_of) > 1 or world.other, "a sound backup is called unusable", text)
-    if "backups of another cluster" in text:
+    if "backups of another cluster" in text and not (world.reverted or world.tampered_at):
         deployments = {each.deployment for each in world.snapshots.values()}
         require(deployments - {found.deployment}, "a warning invents another cluster", text)
+    excused = world.reverted or world.skewed or world.corrupted or bucket.down
+    if app.options["remote"] and not excused:
+        _check_left_out(world, text, found)
+
+
+def _check_left_out(world: World, text: str, found: Snapshot) -> None:
+    """Check the warnings about the backups and the segments that a restore cannot use."""
+    app, bucket = world.machine.app, world.buckets["primary"]
+    folder = promises.read_folder(world, bucket, app.options["folder"])
+    if "is not used" in text and not (world.known_damaged or world.tied or world.tampered_at):
+        require(len(app.heir_of) > 1 or world.other, "a sound backup is called unusable", text)
+    own = [name for name, each in world.snapshots.items() if each.cluster_id == found.cluster_id]
+    stem = f"{app.options['folder']}/snapshots/"
+    last = next((name for name in own[::-1] if f"{stem}{name}.db" in bucket.objects), "")
+    if content := promises.read_document(bucket, stem + last) if last else None:
+        doubt = Manifest.from_json(content.decode()).doubt
+        require(not doubt or "is not used" in text, "no warning names an unsound backup", last)
     headers = (each.header for each in folder.segments.values())
     end = max((each.last for each in headers if each.cluster_id == found.cluster_id), default=0)
     lost = f"revisions {found.state.revision + 1} to {end} cannot be restored"

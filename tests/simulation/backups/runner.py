@@ -257,6 +257,7 @@ class Runner:
         except juju.REFUSALS as error:
             world.log(f"refused: {error}")
             app.message = str(error)
+            records.check_refusal(world, app.message)
             if self.faultless and not re.search(_FAIR_REFUSAL, app.message):
                 raise Violation(f"a guard fires without a fault: {error}") from error
         finally:
