@@ -222,7 +222,10 @@ class Pace:
         due = waiting >= (every if world.machine.keeper.status.verified_id else 1)
         delay = 2 * app.options["interval"] - self._age("uncompared")
         if started:
-            require(due and delay < _STEP, "a backup is verified for no reason")
+            # A backup that was taken on demand may still need its comparison with the members.
+            unverified = (folder.backups[n] for n in current if n not in folder.verified)
+            urgent = any(b.on_demand and world.now < b.taken_at + HOUR + _STEP for b in unverified)
+            require(urgent or (due and delay < _STEP), "a backup is verified for no reason")
         elif self._before.at >= world.machine.keeper._verifier.state.not_before:
             # Otherwise the last one was inconclusive, because its segments expired meanwhile.
             require(not due or busy or delay > -_STEP, "a verification is overdue")
