@@ -105,7 +105,8 @@ timed from when it has its packages until it is a voter. `undelete` uses the clu
 
 **By hand,** a backup is `etcdctl snapshot save`, `zstd -1` and `rclone copy`. A verification
 downloads it, restores it with `etcdutl`, starts etcd and hashes its keys. A client makes 20 writes
-a second during each backup of 500,000 keys.
+a second during each backup of 500,000 keys. The keepers are stopped, so that the timed
+verification is the one that compares the backup with the members.
 
 **Hooks.** The import times are medians of 15 alternating runs on a unit. They leave out gRPC,
 `cryptography` and `jinja2`, which a hook loads when it needs them. Hook tools are counted in
@@ -127,8 +128,11 @@ changed key.
 **An idle keeper** mostly pays for TLS. Its checks connect again regularly, to find the faults that
 a new client would meet.
 
-**`create-backup`** also reads a second member and hashes both copies. In return, the verification
-reads no member. A scheduled backup is slower on purpose.
+**`create-backup`** compresses the snapshot while it arrives. It also decompresses the result to
+check it, during the upload. A scheduled backup is slower on purpose.
+
+**The verification** of that backup also reads and hashes a second member, which the work by hand
+does not do. That takes about half of its CPU time.
 
 **A small restore** waits for Juju. Six hooks must run one after the other: the action, the
 preparation, one for each other unit's report, the switch to the new data, and the opening to
@@ -137,7 +141,8 @@ here. A large file is also copied and verified, and each unit checks every page 
 
 **The outage of a restore** lasts until the leader has published its confirmation, and the units
 have read it. That is the price of a rollback that loses no write. It also includes an election,
-whose delay is random.
+whose delay is random. Meanwhile, each member compacts its history, because the restore has raised
+the revision. That takes as much CPU time as etcd's start, and the restore by hand leaves it out.
 
 **A new unit** mostly waits for etcd's transfer of the database. If that takes over 20 seconds, it
 is promoted only after it has loaded the database, so expect more than the extrapolated time.
