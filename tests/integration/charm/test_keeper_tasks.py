@@ -28,6 +28,11 @@ def test_archiver_restarts_only_for_its_own_settings(juju: jubilant.Juju, cluste
         found = cluster.everywhere("pgrep -f 'keeper[.]archiver' || true")
         return [f"{unit} {pid}" for unit, pids in found.items() for pid in pids.split()]
 
+    # The first backup can keep a keeper from applying the last changes of the deployment, such as
+    # a peer's endpoint. A keeper that reports this interval has applied them.
+    juju.config("etcd", {"backup-interval": "12m"})
+    for each in cluster.units():
+        await_keeper_status(cluster, each, '"interval": 720.0')
     eventually(list_archivers, timeout=180)
     (before,) = list_archivers()
     unit = before.split()[0]
