@@ -15,12 +15,9 @@ import logging
 import math
 import threading
 import time
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Generator
 
 import errors
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Generator
 
 log = logging.getLogger(__name__)
 

@@ -19,15 +19,13 @@ import math
 import os
 import threading
 import time
-from typing import TYPE_CHECKING, TypeVar
+from collections.abc import Callable, Generator, Iterable, Iterator
+from typing import TypeVar
 
 import msgspec
 
 import background
 from values import durations
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Generator, Iterable, Iterator
 
 _T = TypeVar("_T")
 

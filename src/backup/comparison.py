@@ -11,22 +11,18 @@ after a delay. A backup that is stored sooner is compared by its verification in
 from __future__ import annotations
 
 import contextlib
+import pathlib
 import threading
 import time
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
 from msgspec import structs
 
 import background
 from backup import worker
+from backup.catalog.manifest import Manifest
 from cluster.model.view import Fault
 from etcd.faults.consistency import MemberVerdict
-
-if TYPE_CHECKING:
-    import pathlib
-    from collections.abc import Callable
-
-    from backup.catalog.manifest import Manifest
 
 _FILE = "compared.db"
 _TIMEOUT = 7200.0  # seconds, including the snapshot. Each member's copy also has a timeout.

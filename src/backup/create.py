@@ -20,7 +20,8 @@ import pathlib
 import shutil
 import tempfile
 import time
-from typing import TYPE_CHECKING, NamedTuple
+from collections.abc import Callable, Generator, Iterable
+from typing import NamedTuple
 
 import msgspec
 from msgspec import structs
@@ -46,10 +47,6 @@ from etcd.server import service
 from etcd.storage import bbolt, bbolt_writer
 from etcd.storage.bbolt import FormatError
 from machine import files, untrusted, waiting
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Generator, Iterable
-
 
 LOCK = pathlib.Path("/run/etcd-charm/member.lock")
 """The lock file for `member_lock`.

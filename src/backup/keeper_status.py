@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, NamedTuple
+from collections.abc import Iterator
+from typing import NamedTuple
 
 import msgspec
 
@@ -11,9 +12,6 @@ from backup.catalog import listing
 from machine import codec, state_file
 from machine.state_file import Durability, StateFile
 from values import plurals
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 _VERIFICATION_OVERDUE = 2 * 86400.0  # seconds after which the daily verification counts as overdue
 # Seconds after a backup by which the expired backups should have been deleted.

@@ -10,7 +10,7 @@ import datetime
 import hashlib
 import math
 import re
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Hashable, Iterable
 
 import msgspec
 
@@ -18,9 +18,6 @@ from machine.waiting import Backoff
 from values import cron as values_cron
 from values import durations
 from values.invalid import AmbiguousValueError, InvalidValueError, quote
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Hashable, Iterable
 
 MIN_INTERVAL = 10.0  # shortest interval; a backup could hardly finish in less
 MAX_CLOCK_SKEW = 60.0  # clock difference between machines that is tolerated

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from typing import TYPE_CHECKING
+import pathlib
 
 from msgspec import structs
 
@@ -12,14 +12,10 @@ from backup import worker
 from cluster.analysis import queries
 from cluster.model.view import Fault
 from etcd.client import responses
+from etcd.client.api import Client
 from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import Stamp
 from etcd.faults import consistency, fault_reports
-
-if TYPE_CHECKING:
-    import pathlib
-
-    from etcd.client.api import Client
 
 UNKNOWN = Stamp("", 0, None)
 _LOCAL_TIMEOUT = 3.0  # seconds

@@ -14,17 +14,22 @@ import contextlib
 import functools
 import math
 import os
+import pathlib
 import pickle
 import subprocess
 import sys
+import threading
 import time
-from typing import TYPE_CHECKING, TypeVar
+from collections.abc import Callable
+from typing import TypeVar
 
 import msgspec
 
 import errors
 from backup import keeper_files, schedule, verify
+from backup.catalog.manifest import Manifest
 from backup.pitr import archive
+from backup.pitr.recovery_points import RebuildPlan
 from backup.remote.error_map import RemoteError
 from backup.restore import fetch
 from backup.verify import InconclusiveError, Verification, VerificationError, VerificationLimits
@@ -36,14 +41,6 @@ from etcd.faults import consistency, copy_hashes
 from etcd.faults.consistency import MemberVerdict
 from machine import processes
 from tls import pem_files
-
-if TYPE_CHECKING:
-    import pathlib
-    import threading
-    from collections.abc import Callable
-
-    from backup.catalog.manifest import Manifest
-    from backup.pitr.recovery_points import RebuildPlan
 
 _SNAPSHOT_TIMEOUT = 3600.0  # seconds for the whole stream
 _MIN_DOWNLOAD_RATE = 1e5  # bytes per second; the slowest download that the timeouts allow for

@@ -9,7 +9,8 @@ import os
 import pathlib
 import re
 import sys
-from typing import TYPE_CHECKING, Any, NoReturn
+from collections.abc import Callable, Sequence
+from typing import Any, NoReturn
 
 import errors
 import progress
@@ -23,6 +24,7 @@ from commands.backups import (
 from commands.diagnostics import report
 from commands.framework import parameters, progress_bar, registry
 from commands.framework.admin_host import AdminHost
+from commands.framework.parameters import Schema
 from commands.framework.result import CommandResult
 from commands.members import (
     compact,
@@ -41,11 +43,6 @@ from machine import disks, juju_exec, untrusted
 from tls import store
 from values import durations
 from values.invalid import InvalidValueError
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-
-    from commands.framework.parameters import Schema
 
 _START_WAIT = 20.0  # seconds to wait for etcd to be ready after a restart
 # Seconds that the charm has to handle a request, not counting the time to read a snapshot file.

@@ -7,7 +7,8 @@ import contextlib
 import logging
 import math
 import os
-from typing import TYPE_CHECKING
+import pathlib
+from collections.abc import Callable
 
 import errors
 from backup import keeper_files
@@ -15,10 +16,6 @@ from etcd.client import metrics
 from etcd.client.api import Client
 from machine import procfs
 from values import juju_run
-
-if TYPE_CHECKING:
-    import pathlib
-    from collections.abc import Callable
 
 log = logging.getLogger("etcd-keeper")
 

@@ -9,13 +9,15 @@ from __future__ import annotations
 
 import http.server
 import logging
+import pathlib
 import socket
 import socketserver
 import ssl
 import threading
 import time
 import urllib.parse
-from typing import TYPE_CHECKING, Any, cast
+from collections.abc import Callable
+from typing import Any, cast
 
 import background
 from backup import archiver_status, keeper_files, keeper_status
@@ -26,13 +28,8 @@ from etcd.server import config as etcd_config
 from etcd.server import hiding, service
 from keeper import metrics
 from keeper.maintenance import store
-
-if TYPE_CHECKING:
-    import pathlib
-    from collections.abc import Callable
-
-    from keeper.monitor import Reachability
-    from tls import pem_files
+from keeper.monitor import Reachability
+from tls import pem_files
 
 log = logging.getLogger("etcd-keeper")
 

@@ -9,17 +9,14 @@ from __future__ import annotations
 
 import logging
 import time
-from typing import TYPE_CHECKING
 
 from backup import keeper_files
 from backup.catalog.owner import Move
 from backup.continuity.missing import FolderMemory
 from backup.remote import rclone
 from backup.remote.error_map import RemoteError
+from backup.remote.settings import RemoteSettings
 from machine import waiting
-
-if TYPE_CHECKING:
-    from backup.remote.settings import RemoteSettings
 
 log = logging.getLogger(__name__)
 

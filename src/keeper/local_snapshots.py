@@ -12,30 +12,26 @@ import logging
 import math
 import pathlib
 import shutil
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Collection
 
 from msgspec import structs
 
 import errors
 from backup import create, keeper_files, keeper_status, schedule
+from backup.catalog.manifest import Manifest
+from backup.keeper_files import Config, Status
 from backup.keeper_status import LocalStatus
 from backup.local import policy
 from backup.local.store import LocalSnapshot, LocalStore
 from backup.remote.error_map import RemoteError
 from cluster.maintenance.model import Hold
+from cluster.model.view import Member
 from etcd.admin import lease_locks
 from etcd.client import metrics
 from etcd.client.api import Client
 from keeper.backups import changes
 from keeper.host import REAL, KeeperHost
 from machine import files
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Collection
-
-    from backup.catalog.manifest import Manifest
-    from backup.keeper_files import Config, Status
-    from cluster.model.view import Member
 
 log = logging.getLogger("etcd-keeper")
 

@@ -6,7 +6,7 @@ import contextlib
 import math
 import re
 import types
-from typing import TYPE_CHECKING
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
 import msgspec
 from msgspec import structs
@@ -24,10 +24,6 @@ from etcd.faults import check_reports, crashes
 from etcd.server import service
 from keeper.monitor import Reachability
 from tls import deadline
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-
 
 _ETCD_TIMEOUT = 3.0  # seconds per request; a scrape's three requests fit in Prometheus's 10 s
 _DAY = 86400

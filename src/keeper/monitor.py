@@ -11,7 +11,7 @@ import contextlib
 import logging
 import math
 import time
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Mapping
 
 import msgspec
 
@@ -23,9 +23,6 @@ from etcd.client.api import Client
 from etcd.faults import crashes
 from etcd.server import service
 from machine.waiting import Backoff
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
 
 log = logging.getLogger("etcd-keeper")
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import threading
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
 import msgspec
 
@@ -11,9 +11,6 @@ import background
 from backup import archiver_status, keeper_files, keeper_status
 from machine import codec, files, juju_exec, state_file
 from machine.state_file import Durability, StateFile
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 _IDLE_WAIT = 60.0  # seconds after which `deliver` returns, so that its task does not look hung
 

@@ -25,11 +25,12 @@ import pathlib
 import signal
 import sys
 import time
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
 import background
 import errors
 from backup import keeper_files
+from backup.keeper_files import Inputs
 from cluster.modes import table
 from etcd.admin import drain
 from etcd.client import grpc_channel
@@ -45,11 +46,6 @@ from keeper.monitor import AuthWatch, ClusterMonitor, CrashWatch
 from keeper.standby.primary import PrimaryLink, UpdatePublisher
 from keeper.standby.tasks import StandbyTasks
 from machine import untrusted
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from backup.keeper_files import Inputs
 
 log = logging.getLogger("etcd-keeper")
 

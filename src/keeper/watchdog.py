@@ -11,17 +11,19 @@ import contextlib
 import logging
 import math
 import os
+import pathlib
 import time
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Iterable
 
 from msgspec import structs
 
 import errors
 from backup import keeper_files, keeper_status, schedule, worker
-from cluster.model.view import Fault
+from cluster.model.view import Fault, Member
 from etcd.client import metrics
 from etcd.client.api import Client
 from etcd.client.comparison import Comparison
+from etcd.client.responses import EndpointStatus
 from etcd.datadir import inspection
 from etcd.datadir.root import DataRoot
 from etcd.faults import check_reports, consistency, copy_hashes, fault_reports, stall
@@ -30,13 +32,6 @@ from etcd.server import hiding, service
 from keeper.backups import shared_checks
 from machine import procfs
 from machine.waiting import Backoff
-
-if TYPE_CHECKING:
-    import pathlib
-    from collections.abc import Callable, Iterable
-
-    from cluster.model.view import Member
-    from etcd.client.responses import EndpointStatus
 
 log = logging.getLogger("etcd-keeper")
 

@@ -14,16 +14,14 @@ from __future__ import annotations
 import functools
 import json
 import re
-from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
+from collections.abc import Mapping
+from typing import Any, Generic, TypeVar, cast
 
 import msgspec
 from msgspec import structs
 
 from machine import untrusted
 from machine.untrusted import InputError
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
 
 _Record = TypeVar("_Record", bound=msgspec.Struct)
 _HEXADECIMAL = re.compile(r"[0-9a-f]{1,16}")

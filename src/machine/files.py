@@ -19,13 +19,10 @@ import pwd
 import shutil
 import stat
 import tempfile
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Generator
 
 import errors
 from machine import procfs
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Generator
 
 MEMORY = pathlib.Path("/run/etcd-charm")
 """A directory on tmpfs, for files that need not survive a reboot."""

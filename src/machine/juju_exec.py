@@ -8,20 +8,17 @@ call unless one of those hooks has done the work. It never has two calls waiting
 from __future__ import annotations
 
 import contextlib
+import pathlib
 import shlex
 import shutil
 import subprocess
 import time
 import types
-from typing import TYPE_CHECKING
+from collections.abc import Mapping
 
 import errors
 from machine import files, hook_lock, processes, sandbox, state_file, systemd
 from machine.state_file import Durability, StateFile
-
-if TYPE_CHECKING:
-    import pathlib
-    from collections.abc import Mapping
 
 FAILED_UNIT = "etcd-failed.service"
 WAKE_UNIT = "etcd-wake.service"

@@ -8,12 +8,9 @@ them itself.
 from __future__ import annotations
 
 import pathlib
-from typing import TYPE_CHECKING
+from collections.abc import Iterable
 
 from machine import files, procfs
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
 
 NEEDRESTART_CONFIG = pathlib.Path("/etc/needrestart/conf.d/etcd-charm.conf")
 _NEEDRESTART_RULE = r"""# Written by the charm; changes made here are lost.

@@ -19,12 +19,9 @@ import struct
 import subprocess
 import sys
 import time
-from typing import TYPE_CHECKING
+from collections.abc import Generator, Mapping, Sequence
 
 import errors
-
-if TYPE_CHECKING:
-    from collections.abc import Generator, Mapping, Sequence
 
 MALLOC_SETTINGS = {"MALLOC_ARENA_MAX": "1", "MALLOC_TRIM_THRESHOLD_": "131072"}
 """Make malloc return freed memory to the kernel, instead of keeping a pool for each thread."""

@@ -4,14 +4,11 @@ from __future__ import annotations
 
 import contextlib
 import pathlib
-from typing import TYPE_CHECKING
+import subprocess
+from collections.abc import Mapping
 
 import errors
 from machine import files, processes
-
-if TYPE_CHECKING:
-    import subprocess
-    from collections.abc import Mapping
 
 SYSTEM_UNITS = pathlib.Path("/etc/systemd/system")
 _PENDING_MODE, _LOADED_MODE = 0o444, 0o644

@@ -6,20 +6,18 @@
 from __future__ import annotations
 
 import contextlib
+import ctypes
 import functools
 import grp
 import os
+import pathlib
 import pwd
 import stat
-from typing import TYPE_CHECKING, Any
+from collections.abc import Generator
+from typing import Any
 
 import errors
 from machine import processes
-
-if TYPE_CHECKING:
-    import ctypes
-    import pathlib
-    from collections.abc import Generator
 
 _NO_SHELL = "/usr/sbin/nologin"
 _ACL = "system.posix_acl_access"

@@ -5,10 +5,8 @@ from __future__ import annotations
 import contextlib
 import signal
 import time
-from typing import TYPE_CHECKING, TypeVar
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Generator
+from collections.abc import Callable, Generator
+from typing import TypeVar
 
 _T = TypeVar("_T")
 _MAX_DOUBLINGS = 64  # A float overflows after about a thousand.

@@ -12,16 +12,12 @@ import shlex
 import tarfile
 import time
 import urllib.parse
-from typing import TYPE_CHECKING
+from collections.abc import Generator, Mapping, Sequence
 
 import errors
 import records
 from machine import files
 from tls.ca import Pair
-
-if TYPE_CHECKING:
-    from collections.abc import Generator, Mapping, Sequence
-
 
 _HOME = pathlib.Path("/home/ubuntu")
 SCRAPER_PATH = _HOME / "etcd_prometheus.tar.gz"

@@ -3,17 +3,15 @@
 from __future__ import annotations
 
 import contextlib
-from typing import TYPE_CHECKING, Any
+import pathlib
+from collections.abc import Iterable
+from typing import Any
 
 import records
 from machine import state_file
 from machine.state_file import StateFile
 from tls import ca, certificate
 from tls.ca import KeyType
-
-if TYPE_CHECKING:
-    import pathlib
-    from collections.abc import Iterable
 
 RSA_BITS = 2048
 """The RSA key size that the tls-certificates library requests, so every provider accepts it.

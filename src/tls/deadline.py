@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Iterable
 
 import msgspec
 
 from cluster.analysis import wording
 from tls import certificate
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
 
 NOTICE_DAYS = 35
 """How early a deadline is announced. This leaves a margin over the 30 days that are promised."""

@@ -4,15 +4,13 @@ from __future__ import annotations
 
 import json
 import re
-from typing import TYPE_CHECKING, Any, NamedTuple
+from collections.abc import Container, Iterable
+from typing import Any, NamedTuple
 
 import msgspec
 
 from machine import untrusted
 from machine.untrusted import InputError
-
-if TYPE_CHECKING:
-    from collections.abc import Container, Iterable
 
 REMEMBERED = 30 * 86400
 """Seconds for which a certificate stays in the lists after it has expired."""

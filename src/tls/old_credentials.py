@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import time
-from typing import TYPE_CHECKING
+from collections.abc import Mapping
 
 import msgspec
 
@@ -12,9 +12,6 @@ from cluster.analysis import wording
 from tls import certificate
 from tls.ca import CA, Pair
 from tls.certificate import CertificateError
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
 
 PEER, SERVER, CLIENT = "peer", "server", "client"
 _CA, _PEER_CA = "ca", "peer-ca"

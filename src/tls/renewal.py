@@ -4,12 +4,9 @@ from __future__ import annotations
 
 import math
 import re
-from typing import TYPE_CHECKING
+from collections.abc import Iterable
 
 from tls import certificate
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
 
 FRACTION = 1 / 3
 """A certificate is due when less than this fraction of its lifetime is left."""

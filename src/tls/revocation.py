@@ -11,13 +11,9 @@ from __future__ import annotations
 
 import datetime
 import re
-from typing import TYPE_CHECKING
+from collections.abc import Mapping
 
 from tls.ca import CA
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-
 
 _ENTRY = re.compile(r"([0-9a-f]{1,40}):([0-9]{1,12})")
 _MAX_ENTRY_LENGTH = 64  # characters, including the separator

@@ -7,15 +7,12 @@ the certificate whether or not authentication is on. The keeper trusts each cert
 from __future__ import annotations
 
 import contextlib
-from typing import TYPE_CHECKING
+from collections.abc import Collection
 
 import errors
 from tls import certificate, inventory
 from tls.ca import CA, SKEW, KeyType, Pair, Usage
 from tls.issued import IssuedCertificate
-
-if TYPE_CHECKING:
-    from collections.abc import Collection
 
 MAX_CERTIFICATES = 20
 

@@ -9,18 +9,13 @@ one name to the other restarts nothing.
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING
+from collections.abc import Iterable
 
 from msgspec import structs
 
 from values import durations
 from values.invalid import InvalidValueError
-from values.options import Option
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from values.options import Raw, Value
+from values.options import Option, Raw, Value
 
 CHANNEL = "channel"
 """The classic charm's snap channel. It selects nothing, and only `health` reads it."""

@@ -6,13 +6,10 @@ import datetime
 import functools
 import itertools
 import re
-from typing import TYPE_CHECKING
+from collections.abc import Iterator
 
 from values.durations import DAY, YEAR
 from values.invalid import AmbiguousValueError, InvalidValueError
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 _FIELDS = "minute hour day month weekday"
 # The intervals between a cron expression's runs are measured from this fixed date, so that every

@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING
+from collections.abc import Sequence
 
 from values.invalid import AmbiguousValueError, InvalidValueError
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
 
 MINUTE, HOUR, DAY = 60, 3600, 86400
 WEEK = 7 * DAY

@@ -15,15 +15,13 @@ import fnmatch
 import re
 import shlex
 import textwrap
-from typing import TYPE_CHECKING, NamedTuple, TypeAlias, cast
+from collections.abc import Collection, Iterable
+from typing import NamedTuple, TypeAlias, cast
 
 import yaml
 
 from values import shell_words
 from values.invalid import InvalidValueError, quote
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable
 
 ExtraSettings: TypeAlias = "tuple[tuple[str, str], ...]"
 """Names and values, sorted by name."""

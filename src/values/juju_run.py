@@ -9,10 +9,8 @@ from __future__ import annotations
 import json
 import re
 import shlex
-from typing import TYPE_CHECKING, Any
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
+from collections.abc import Mapping
+from typing import Any
 
 SLOW = (
     *("compact", "create-backup", "debug", "defrag", "diff-backup", "promote", "report"),

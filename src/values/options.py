@@ -6,15 +6,13 @@ and a test checks that the two agree.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, TypeAlias, TypeVar
 
 import msgspec
 
 from values import durations, lengths
 from values.invalid import InvalidValueError, quote
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
 
 T = TypeVar("T")
 Value: TypeAlias = "bool | int | float | str"

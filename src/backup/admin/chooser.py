@@ -6,7 +6,9 @@ import contextlib
 import functools
 import logging
 import math
-from typing import TYPE_CHECKING, TypeVar
+import pathlib
+from collections.abc import Callable, Generator, Iterable
+from typing import TypeVar
 
 from msgspec import structs
 
@@ -15,21 +17,15 @@ from backup import create
 from backup.admin import operations, restore_target
 from backup.admin.restore_target import RestoreTarget
 from backup.continuity import left_out
+from backup.continuity.assessment import Assessment
 from backup.pitr import archive, auth_history, choice, lease_check, lineage, rebuild
-from backup.pitr.archive import DamagedError
+from backup.pitr.archive import Archive, DamagedError, Segment
 from backup.pitr.choice import Named, Newest, Revision
 from backup.pitr.history import HistoryReader, RecoveryPoint
 from backup.pitr.recovery_points import RebuildPlan, RecoveryPoints
 from backup.remote.error_map import RemoteError
 from backup.restore import client_keys, fetch
 from errors import BackupError
-
-if TYPE_CHECKING:
-    import pathlib
-    from collections.abc import Callable, Generator, Iterable
-
-    from backup.continuity.assessment import Assessment
-    from backup.pitr.archive import Archive, Segment
 
 log = logging.getLogger(__name__)
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import time
-from typing import TYPE_CHECKING
+from collections.abc import Iterator
 
 import msgspec
 
@@ -16,14 +16,10 @@ from backup import keeper_files
 from backup.continuity import summary
 from backup.continuity.assessment import Assessment, Stored, assess
 from backup.continuity.missing import FolderMemory
+from backup.keeper_files import Config, Status
 from backup.pitr.archive import Archive
 from backup.remote.error_map import RemoteError
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from backup.keeper_files import Config, Status
-    from backup.remote.rclone import Remote
+from backup.remote.rclone import Remote
 
 _TIMEOUT = 5.0  # seconds; `health` must respond while the remote does not
 # Seconds for the archive, once the remote has responded. A week of it takes sixty requests.

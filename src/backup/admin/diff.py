@@ -13,7 +13,8 @@ import errno
 import json
 import os
 import pathlib
-from typing import TYPE_CHECKING, NamedTuple
+from collections.abc import Generator, Iterable, Iterator
+from typing import NamedTuple, TextIO
 
 import msgspec
 
@@ -27,10 +28,6 @@ from etcd.client import responses
 from etcd.client.api import Client
 from etcd.storage import bbolt_writer
 from machine import files
-
-if TYPE_CHECKING:
-    from collections.abc import Generator, Iterable, Iterator
-    from typing import TextIO
 
 
 class Difference(NamedTuple):

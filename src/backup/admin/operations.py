@@ -5,8 +5,9 @@ from __future__ import annotations
 import contextlib
 import difflib
 import functools
+import pathlib
 import time
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Generator
 
 import msgspec
 from msgspec import structs
@@ -32,14 +33,9 @@ from backup.remote.error_map import RemoteError
 from backup.restore import fetch
 from backup.verify import Verification
 from errors import BackupError
+from etcd.client.api import Client
 from machine import untrusted
 from values import juju_run
-
-if TYPE_CHECKING:
-    import pathlib
-    from collections.abc import Callable, Generator
-
-    from etcd.client.api import Client
 
 _MAX_SUGGESTED = 5  # local snapshots in an error message
 _PRUNING_TIME = 600.0  # seconds that pruning may take after a backup

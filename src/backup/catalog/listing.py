@@ -6,8 +6,9 @@ import contextlib
 import functools
 import math
 import os
+import pathlib
 import re
-from typing import TYPE_CHECKING
+from collections.abc import Collection, Iterable, Mapping, Sequence
 
 import msgspec
 from msgspec import structs
@@ -25,10 +26,6 @@ from backup.catalog.signing import Keys
 from backup.remote import lsjson
 from backup.remote.encryption import Encryption
 from machine import files, untrusted
-
-if TYPE_CHECKING:
-    import pathlib
-    from collections.abc import Collection, Iterable, Mapping, Sequence
 
 SNAPSHOTS = "snapshots"
 LEFTOVER_AGE = 86400.0  # seconds after which a file without a manifest counts as a failed upload

@@ -6,17 +6,13 @@ locked the manifest, and the manifest's signature stays valid.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Mapping, MutableMapping
 
 import msgspec
 
 from backup.catalog import manifest
 from backup.remote import lsjson
 from machine import codec
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping, MutableMapping
-
 
 SUFFIX = ".pin.json"
 MAX_LABEL = 200  # characters

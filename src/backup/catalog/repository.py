@@ -16,7 +16,7 @@ import hashlib
 import pathlib
 import tempfile
 import time
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Collection, Iterable, Sequence
 
 from msgspec import structs
 
@@ -29,13 +29,9 @@ from backup.catalog.manifest import Manifest
 from backup.catalog.signing import Keys
 from backup.remote import encryption, error_map, rclone
 from backup.remote.error_map import RemoteError
+from backup.remote.lsjson import RemoteObject
 from machine import files
 from values.invalid import quote
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterable, Sequence
-
-    from backup.remote.lsjson import RemoteObject
 
 # Seconds by which an object must be older than the newest one before it is cached. A store's times
 # are coarse, so until then it could be overwritten with no change in the listing.

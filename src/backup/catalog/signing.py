@@ -12,15 +12,13 @@ import hmac
 import json
 import re
 import secrets
-from typing import TYPE_CHECKING, Any
+from collections.abc import Mapping
+from typing import Any
 
 import msgspec
 
 import records
 from machine import codec, untrusted
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
 
 SECRET = "backup-keys"  # noqa: S105  the secret's label, and its one field
 ROTATION_AGE = 365 * 86400.0  # seconds

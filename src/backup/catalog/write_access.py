@@ -19,7 +19,7 @@ earlier namesake, for backups on demand. It never gets another application's fol
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Collection, Iterable
 
 import msgspec
 from msgspec import structs
@@ -27,13 +27,9 @@ from msgspec import structs
 from backup import schedule
 from backup.catalog import manifest
 from backup.catalog.listing import Listing
+from backup.catalog.manifest import Manifest
 from backup.catalog.owner import EarlierCluster, FolderOwner, Move, RetentionOptions
 from values import juju_run
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable
-
-    from backup.catalog.manifest import Manifest
 
 HEARTBEAT = 120.0  # seconds between two heartbeats, unless the backup interval is shorter
 _MARGIN = 30.0  # seconds, for clocks that differ and for a new election of the backup unit

@@ -15,7 +15,7 @@ The right to write, retention, `latest`, `list-backups` and `health` all use tha
 from __future__ import annotations
 
 import functools
-from typing import TYPE_CHECKING
+from collections.abc import Collection, Sequence
 
 import msgspec
 from msgspec import structs
@@ -23,18 +23,14 @@ from msgspec import structs
 from backup import schedule
 from backup.catalog import write_access
 from backup.catalog.listing import Listing
+from backup.catalog.manifest import Manifest
+from backup.catalog.owner import EarlierCluster, FolderOwner
 from backup.catalog.write_access import Claimant
 from backup.continuity import forks, missing, reverted
 from backup.continuity.missing import Remembered
 from backup.pitr import archive, choice, recovery_points
 from backup.pitr.archive import Place, Segment
 from backup.pitr.recovery_points import RebuildPlan, RecoveryPoints
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Sequence
-
-    from backup.catalog.manifest import Manifest
-    from backup.catalog.owner import EarlierCluster, FolderOwner
 
 
 class Stored(msgspec.Struct, frozen=True):

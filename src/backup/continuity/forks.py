@@ -13,16 +13,12 @@ share its cluster's history.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, NamedTuple
+from collections.abc import Iterable
+from typing import NamedTuple
 
-from backup.pitr.archive import Place
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from backup.catalog.listing import Listing
-    from backup.catalog.manifest import Manifest
-    from backup.pitr.archive import Segment
+from backup.catalog.listing import Listing
+from backup.catalog.manifest import Manifest
+from backup.pitr.archive import Place, Segment
 
 
 class _End(NamedTuple):

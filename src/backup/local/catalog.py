@@ -10,7 +10,8 @@ against the loss of the machines, or replay another history's archive onto them.
 from __future__ import annotations
 
 import logging
-from typing import TYPE_CHECKING
+import pathlib
+from collections.abc import Mapping
 
 import msgspec
 from msgspec import structs
@@ -19,10 +20,6 @@ from backup.catalog.listing import Listing, Location
 from backup.catalog.manifest import Manifest
 from backup.local.store import ID_PREFIX, LocalSnapshot, LocalStore
 from machine import codec
-
-if TYPE_CHECKING:
-    import pathlib
-    from collections.abc import Mapping
 
 log = logging.getLogger(__name__)
 

@@ -10,7 +10,8 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
-from typing import TYPE_CHECKING
+import pathlib
+from collections.abc import Sequence
 
 import msgspec
 
@@ -20,10 +21,6 @@ from etcd.datadir import root as data_root
 from etcd.storage import snapshot_hash
 from machine import files, state_file
 from machine.state_file import StateFile
-
-if TYPE_CHECKING:
-    import pathlib
-    from collections.abc import Sequence
 
 ID_PREFIX = "local-"
 _MANIFEST = StateFile(

@@ -13,8 +13,9 @@ import contextlib
 import enum
 import hashlib
 import logging
+import pathlib
 import re
-from typing import TYPE_CHECKING
+from collections.abc import Iterable, Sequence
 
 from msgspec import structs
 
@@ -24,11 +25,6 @@ from backup.catalog.signing import Keys
 from backup.remote import error_map, lsjson, rclone
 from backup.remote.error_map import RemoteError
 from etcd.storage import snapshot_hash
-
-if TYPE_CHECKING:
-    import pathlib
-    from collections.abc import Iterable, Sequence
-
 
 log = logging.getLogger(__name__)
 

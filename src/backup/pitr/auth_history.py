@@ -12,18 +12,14 @@ is uncertain:
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+import pathlib
+from collections.abc import Iterable, Sequence
 
 import msgspec
 
 from backup.catalog.manifest import Manifest
 from backup.pitr import archive
 from etcd.changelog import auth, segment
-
-if TYPE_CHECKING:
-    import pathlib
-    from collections.abc import Iterable, Sequence
-
 
 AUTHENTICATION = "authentication"
 """The value in an `extra_state` field that means that authentication is enabled.

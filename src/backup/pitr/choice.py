@@ -9,20 +9,16 @@ from __future__ import annotations
 
 import contextlib
 import sys
-from typing import TYPE_CHECKING
+from collections.abc import Collection
 
 import msgspec
 from msgspec import structs
 
+from backup.catalog.listing import Listing
+from backup.catalog.manifest import Manifest
 from backup.pitr import auth_history, recovery_points
 from backup.pitr.auth_history import AuthTarget
 from backup.pitr.recovery_points import RebuildPlan, RecoveryPointError, RecoveryPoints
-
-if TYPE_CHECKING:
-    from collections.abc import Collection
-
-    from backup.catalog.listing import Listing
-    from backup.catalog.manifest import Manifest
 
 
 class Newest(msgspec.Struct, frozen=True):

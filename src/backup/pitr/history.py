@@ -5,23 +5,18 @@ from __future__ import annotations
 import collections
 import itertools
 import math
-from typing import TYPE_CHECKING, NamedTuple
+import pathlib
+from collections.abc import Callable, Iterable, Iterator
+from typing import NamedTuple
 
 import msgspec
 
 from backup.catalog import manifest
 from backup.pitr import archive
 from backup.pitr.recovery_points import RecoveryPointError, RecoveryPoints
-from etcd.changelog import segment
+from etcd.changelog import events, segment
 from values import times
 from values.invalid import InvalidValueError, quote
-
-if TYPE_CHECKING:
-    import pathlib
-    from collections.abc import Callable, Iterable, Iterator
-
-    from etcd.changelog import events
-
 
 _AT_ONCE = 50  # segments downloaded at a time
 # For a time in a gap of the archive, the revision is estimated from the archiver's polls of the

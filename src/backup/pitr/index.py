@@ -10,19 +10,14 @@ versions a day, and MinIO rewrites all versions of an object with each upload.
 from __future__ import annotations
 
 import time
-from typing import TYPE_CHECKING
+from collections.abc import Iterable, Sequence
 
 import msgspec
 
 from backup.catalog import manifest
-from backup.pitr.archive import Segment
+from backup.catalog.signing import Keys
+from backup.pitr.archive import Archive, Segment
 from backup.remote.error_map import RemoteError
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
-
-    from backup.catalog.signing import Keys
-    from backup.pitr.archive import Archive
 
 _HOURS = 7 * 24
 LENGTH = 16

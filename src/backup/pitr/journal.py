@@ -7,20 +7,15 @@ name and a size for each upload. It is deleted whenever it could be incomplete.
 from __future__ import annotations
 
 import contextlib
+import pathlib
 import time
-from typing import TYPE_CHECKING
+from collections.abc import Collection, Sequence
 
 import msgspec
 
-from backup.pitr.archive import Segment
+from backup.pitr.archive import Archive, Segment
 from machine import state_file
 from machine.state_file import StateFile
-
-if TYPE_CHECKING:
-    import pathlib
-    from collections.abc import Collection, Sequence
-
-    from backup.pitr.archive import Archive
 
 FILE = StateFile(
     state_file.KEEPER_DIR / "uploads",

@@ -2,23 +2,19 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, NamedTuple
+import pathlib
+from collections.abc import Callable, Sequence
+from typing import NamedTuple
 
 import errors
 from backup.pitr import rebuild, segment_list
+from backup.pitr.archive import Archive, Segment
+from backup.pitr.recovery_points import RebuildPlan
 from backup.remote.error_map import RemoteError
 from etcd.changelog import leases, segment
 from etcd.changelog.leases import ArchivedLeases, LeasedKeys
 from etcd.storage import bbolt
 from values import durations
-
-if TYPE_CHECKING:
-    import pathlib
-    from collections.abc import Callable, Sequence
-
-    from backup.pitr.archive import Archive, Segment
-    from backup.pitr.recovery_points import RebuildPlan
-
 
 ERRORS = (RemoteError, errors.ArchiveError, OSError, ValueError)
 """The errors that prevent the count. They must not prevent an attempt to restore."""

@@ -8,15 +8,12 @@ from __future__ import annotations
 
 import bisect
 import itertools
-from typing import TYPE_CHECKING, NamedTuple
+from collections.abc import Callable, Iterator, Sequence
+from typing import NamedTuple
 
 from backup.pitr import choice, recovery_points
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
-
-    from backup.pitr.archive import Segment
-    from backup.pitr.recovery_points import RebuildPlan, RecoveryPoints
+from backup.pitr.archive import Segment
+from backup.pitr.recovery_points import RebuildPlan, RecoveryPoints
 
 MAX_SEGMENTS = 120_000
 """The maximum number of segments that an archive keeps.

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import bisect
 import collections
+import pathlib
 import shutil
-from typing import TYPE_CHECKING
+from collections.abc import Sequence
 
 import errors
 import progress
@@ -16,16 +17,11 @@ from backup.pitr.archive import DamagedError
 from backup.pitr.recovery_points import RebuildPlan
 from backup.remote import error_map
 from backup.remote.error_map import RemoteError
+from cluster.model.generation import PointInTime
 from etcd.changelog import auth, kv_hash, replay, segment
 from etcd.changelog.leases import ArchivedLeases, LeasedKeys
 from etcd.client import responses
 from machine import files
-
-if TYPE_CHECKING:
-    import pathlib
-    from collections.abc import Sequence
-
-    from cluster.model.generation import PointInTime
 
 DOWNLOADS = "segments"
 """The folder next to the snapshot to which segments are downloaded. Files in it are reused."""

@@ -15,7 +15,7 @@ import bisect
 import functools
 import itertools
 import math
-from typing import TYPE_CHECKING
+from collections.abc import Collection, Iterable
 
 import msgspec
 from msgspec import structs
@@ -25,10 +25,6 @@ from backup.catalog.listing import Listing
 from backup.catalog.manifest import Manifest
 from backup.pitr import archive, auth_history, segment_list
 from values import plurals
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable
-
 
 _REPLAY_COST = 4  # time to replay a byte of changes, relative to restoring a byte of snapshot
 

@@ -13,8 +13,9 @@ from __future__ import annotations
 
 import itertools
 import logging
+import pathlib
 import time
-from typing import TYPE_CHECKING
+from collections.abc import Iterator
 
 import msgspec
 from msgspec import structs
@@ -32,11 +33,6 @@ from etcd.changelog.events import Packer
 from etcd.datadir.stamp import Stamp
 from etcd.storage import bbolt, wal, wal_tail
 from etcd.storage.bbolt import FormatError
-
-if TYPE_CHECKING:
-    import pathlib
-    from collections.abc import Iterator
-
 
 log = logging.getLogger(__name__)
 

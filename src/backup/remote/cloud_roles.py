@@ -7,10 +7,7 @@ environment variables. There is no I/O here.
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
+from collections.abc import Mapping
 
 METADATA_HOSTS = ("169.254.169.254", "169.254.170.2", "fd00:ec2::254", "metadata.google.internal")
 """The clouds' metadata services. Through a proxy, they fail or give the proxy's own identity."""

@@ -3,10 +3,7 @@
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator
 
 REDACTED = "[redacted]"
 _MIN_SECRET = 4  # characters; a shorter secret could be guessed from where text is redacted

@@ -12,9 +12,9 @@ import json
 import logging
 import math
 import os
+import pathlib
 import ssl
 import time
-from typing import TYPE_CHECKING
 
 from backup.remote import encryption, error_map, rclone
 from backup.remote import process as remote_process
@@ -24,10 +24,6 @@ from backup.remote.settings import RemoteSettings
 from etcd.server import temporary
 from machine import files, processes, waiting
 from tls.ca import CA
-
-if TYPE_CHECKING:
-    import pathlib
-
 
 log = logging.getLogger(__name__)
 

@@ -13,13 +13,10 @@ from __future__ import annotations
 import enum
 import hashlib
 import re
-from typing import TYPE_CHECKING
+from collections.abc import Mapping
 
 import records
 from backup.remote.error_map import Kind, RemoteError
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
 
 OPTION = "backup-passphrase"
 MIN_LENGTH = 12  # characters

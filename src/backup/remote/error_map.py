@@ -6,15 +6,13 @@ import contextlib
 import enum
 import logging
 import re
-from typing import TYPE_CHECKING, Any, cast
+from collections.abc import Generator, Sequence
+from typing import Any, cast
 
 import errors
 from backup.remote import credentials
 from machine import untrusted
 from machine.untrusted import InputError
-
-if TYPE_CHECKING:
-    from collections.abc import Generator, Sequence
 
 log = logging.getLogger(__name__)
 

@@ -12,7 +12,7 @@ import functools
 import math
 import re
 import time
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Sequence
 
 from msgspec import structs
 
@@ -23,9 +23,6 @@ from backup.remote.error_map import RemoteError
 from backup.remote.lsjson import RemoteObject
 from backup.remote.process import Process
 from machine.untrusted import InputError
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
 
 BULK_TIMEOUT = 1800.0  # seconds for a command that makes many small requests
 _MAX_LISTING = 64 << 20  # bytes; about 300,000 objects

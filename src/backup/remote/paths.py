@@ -3,10 +3,7 @@
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
+from collections.abc import Mapping
 
 BUCKET_TYPES = ("s3", "google cloud storage", "azureblob", "b2", "swift", "oracleobjectstorage")
 """Types of rclone remote whose paths begin with a bucket."""

@@ -8,22 +8,19 @@ from __future__ import annotations
 import contextlib
 import functools
 import os
+import pathlib
 import re
 import selectors
+import subprocess
 import time
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable, Generator, Mapping
+from typing import Any
 
 from backup.remote import cloud_roles, config_text, encryption, error_map
+from backup.remote.config_text import Sections
 from backup.remote.error_map import RemoteError
 from backup.remote.settings import RemoteSettings
 from machine import processes
-
-if TYPE_CHECKING:
-    import pathlib
-    import subprocess
-    from collections.abc import Callable, Generator, Mapping
-
-    from backup.remote.config_text import Sections
 
 REQUEST_TIMEOUT = 90.0  # seconds for a request of at most a few kilobytes
 STALL_TIMEOUT = 300.0  # seconds without progress after which a transfer is aborted

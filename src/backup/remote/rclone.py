@@ -23,22 +23,18 @@ import pathlib
 import re
 import secrets
 import time
-from collections.abc import Callable
-from typing import IO, TYPE_CHECKING
+from collections.abc import Callable, Generator, Sequence
+from typing import IO
 
 from msgspec import structs
 
 from backup.remote import encryption, error_map, objects
 from backup.remote import process as remote_process
 from backup.remote.error_map import RemoteError
+from backup.remote.lsjson import RemoteObject
 from backup.remote.objects import Objects
 from machine import files, writeback
 from machine.waiting import Backoff
-
-if TYPE_CHECKING:
-    from collections.abc import Generator, Sequence
-
-    from backup.remote.lsjson import RemoteObject
 
 Progress = Callable[[int, int], None]
 """Called about once a second with the bytes transferred and the total, or 0 if that is unknown."""

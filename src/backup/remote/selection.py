@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import enum
-from typing import TYPE_CHECKING
+from collections.abc import Mapping
 
 import msgspec
 from msgspec import structs
@@ -12,9 +12,6 @@ from backup.remote import encryption
 from backup.remote import settings as remote_settings
 from backup.remote.error_map import RemoteError
 from backup.remote.settings import RemoteSettings
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
 
 
 class RemoteState(enum.Enum):

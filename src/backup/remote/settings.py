@@ -7,7 +7,7 @@ import functools
 import hashlib
 import itertools
 import re
-from typing import TYPE_CHECKING
+from collections.abc import Mapping
 
 from msgspec import structs
 
@@ -20,9 +20,6 @@ from machine.untrusted import InputError
 from tls import certificate
 from values import shell_words
 from values.invalid import quote
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
 
 _MAX_CONFIG = 1_000_000  # characters; the most that a Juju secret can hold
 _MAX_LISTED = 5  # sections that a message names

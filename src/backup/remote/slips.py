@@ -13,16 +13,12 @@ from __future__ import annotations
 
 import difflib
 import re
-from typing import TYPE_CHECKING
+from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec import structs
 
 from backup.remote import cloud_roles, config_text, paths
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping, Sequence
-
-    from backup.remote.config_text import ConfigLine, Sections
+from backup.remote.config_text import ConfigLine, Sections
 
 _QUOTED = re.compile(r"""(?:"([^"]*)"|'([^']*)'|\u201c([^"]*)\u201d)[,;]?(?:\s+[#;].*)?""")
 _COMMENT = re.compile(r"\s[#;].*")

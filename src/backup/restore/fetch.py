@@ -5,12 +5,15 @@ from __future__ import annotations
 import contextlib
 import functools
 import pathlib
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Generator
 
 import msgspec
 
 from backup.catalog import compression
+from backup.catalog.listing import Location
+from backup.catalog.manifest import Manifest
 from backup.catalog.repository import Catalog
+from backup.catalog.signing import Keys
 from backup.pitr import archive, rebuild
 from backup.pitr.archive import DamagedError
 from backup.remote import error_map, rclone
@@ -21,14 +24,6 @@ from etcd.changelog import replay
 from etcd.offline import snapshot
 from etcd.storage import snapshot_hash
 from machine import files
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Generator
-
-    from backup.catalog.listing import Location
-    from backup.catalog.manifest import Manifest
-    from backup.catalog.signing import Keys
-
 
 _FILE = "snapshot.db"
 

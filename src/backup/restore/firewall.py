@@ -10,10 +10,7 @@ from __future__ import annotations
 import contextlib
 import socket
 import urllib.parse
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
+from collections.abc import Mapping
 
 _TIMEOUT = 3.5  # seconds; enough for the kernel to repeat a lost request twice
 # IP_RECVERR and IPV6_RECVERR (ip(7), ipv6(7)), which Python names only from 3.14.

@@ -9,12 +9,12 @@ from __future__ import annotations
 import contextlib
 import errno
 import logging
+import pathlib
 import re
 import secrets
 import socket
 import subprocess
 import urllib.parse
-from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -24,9 +24,6 @@ from backup.remote.error_map import RemoteError
 from backup.remote.settings import RemoteSettings
 from etcd.server import config as etcd_config
 from machine import processes, sandbox
-
-if TYPE_CHECKING:
-    import pathlib
 
 log = logging.getLogger(__name__)
 

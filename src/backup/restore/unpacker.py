@@ -34,7 +34,8 @@ import sys
 import tarfile
 import zipfile
 import zlib
-from typing import IO, TYPE_CHECKING, Any, cast
+from collections.abc import Callable, Generator, Sequence
+from typing import IO, Any, cast
 
 import msgspec
 from msgspec import structs
@@ -45,9 +46,6 @@ from etcd.storage import bbolt
 from etcd.storage.bbolt import FormatError
 from machine import processes, untrusted
 from values import juju_run
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Generator, Sequence
 
 DATABASE = "snapshot.db"
 """Name of the extracted database in the output directory."""

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+import pathlib
 
 from msgspec import structs
 
 import errors
 from backup import create, verify
+from backup.catalog.manifest import Manifest
 from backup.catalog.repository import Catalog
 from backup.pitr.archive import Archive
+from backup.pitr.recovery_points import RebuildPlan
+from backup.remote import rclone
 from backup.restore import fetch
 from backup.standby import updates
 from backup.standby.credentials import Primary
@@ -18,13 +21,6 @@ from backup.standby.mirror import Mirror, is_needed
 from backup.standby.survey import PrimarySurvey
 from backup.standby.tracker import SegmentTracker
 from machine import files
-
-if TYPE_CHECKING:
-    import pathlib
-
-    from backup.catalog.manifest import Manifest
-    from backup.pitr.recovery_points import RebuildPlan
-    from backup.remote import rclone
 
 
 class Follower:

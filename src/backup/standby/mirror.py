@@ -9,7 +9,8 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import math
-from typing import TYPE_CHECKING
+import pathlib
+from collections.abc import Generator
 
 import errors
 from backup import keeper_files
@@ -22,10 +23,6 @@ from backup.pitr.recovery_points import RebuildPlan, RecoveryPoints
 from etcd.changelog import segment as segment_file
 from machine import files, state_file
 from machine.state_file import StateFile
-
-if TYPE_CHECKING:
-    import pathlib
-    from collections.abc import Generator
 
 _UNUSABLE = ".unusable"
 _CLOCK_MARGIN = 600.0  # seconds; a backup and a segment can come from different units

@@ -6,19 +6,15 @@ That application writes backups, segments and heartbeats to a folder of its own.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import msgspec
 from msgspec import structs
 
 from backup.catalog import listing, owner, write_access
 from backup.catalog.repository import Catalog
+from backup.remote.lsjson import RemoteObject
+from backup.remote.rclone import Remote
 from backup.standby import documents
-
-if TYPE_CHECKING:
-    from backup.remote.lsjson import RemoteObject
-    from backup.remote.rclone import Remote
-    from cluster.model.role_record import Order
+from cluster.model.role_record import Order
 
 FIRST_WRITE = 300.0
 """Seconds that a promoted application may need for its first write to the remote."""

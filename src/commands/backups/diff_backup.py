@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import pathlib
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Iterable
 
 import progress
 from backup.admin import diff, restore_target
@@ -17,9 +17,6 @@ from errors import BackupError
 from etcd.admin import formatting
 from etcd.client.api import Client
 from etcd.client.responses import KeyValue
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
 
 
 @registry.shared("diff-backup", "backup diff PREFIX")

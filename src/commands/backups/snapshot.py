@@ -8,7 +8,7 @@ import itertools
 import os
 import pathlib
 import secrets
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Generator
 
 from msgspec import structs
 
@@ -20,16 +20,12 @@ from commands.framework import registry, saved_files
 from commands.framework.host import Host
 from commands.framework.result import CommandResult
 from etcd.admin import formatting, membership
+from etcd.client.api import Client
 from etcd.datadir import root as data_root
+from etcd.datadir.root import DataRoot
 from etcd.offline import snapshot
+from etcd.offline.snapshot import SnapshotInfo
 from machine import files, processes
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Generator
-
-    from etcd.client.api import Client
-    from etcd.datadir.root import DataRoot
-    from etcd.offline.snapshot import SnapshotInfo
 
 
 @registry.shared("snapshot", "snapshot")

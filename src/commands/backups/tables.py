@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Iterable, Mapping
 
 from backup.catalog import manifest
 from backup.pitr.history import ArchivedChange
 from commands.framework.result import CommandResult
 from etcd.admin import formatting
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
 
 
 def changes_result(

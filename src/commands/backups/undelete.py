@@ -5,7 +5,8 @@ from __future__ import annotations
 import functools
 import itertools
 import shlex
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import Any
 
 import msgspec
 from msgspec import structs
@@ -25,9 +26,6 @@ from etcd.admin import formatting
 from machine import untrusted
 from values import juju_run, plurals
 from values.juju_run import format_params
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator, Sequence
 
 _LIST_BYTES = 12_000  # limit for each list of skipped keys; a Juju result holds about 128 KiB
 _TABLE_BYTES = 100_000  # limit for the table of keys to restore in an action's result

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import urllib.parse
-from typing import TYPE_CHECKING, Any
+from collections.abc import Iterator
+from typing import Any
 
 from cluster.analysis import machine_check
 from cluster.analysis.machine_check import Measurements, percentile
@@ -14,15 +15,11 @@ from commands.framework.action_base import ActionError, ActionHost
 from etcd.server import host as etcd_host
 from hook import advisories
 from hook.context.settings import OPTIONS
+from hook.context.unit import Node
 from hook.reconcile import packet_loss
 from machine import latency, procfs
 from values import classic_options, durations
 from values.invalid import InvalidValueError
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from hook.context.unit import Node
 
 MAX_SECONDS = 30
 _TOPICS = (Topic.LOW_MEMORY, Topic.CRASHES)

@@ -9,15 +9,13 @@ from __future__ import annotations
 
 import json
 import re
-from typing import TYPE_CHECKING, Any
+from collections.abc import Iterator
+from typing import Any
 
 from backup import keeper_files
 from backup.remote.credentials import REDACTED
 from machine import untrusted
 from machine.untrusted import InputError
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 _SAFE_FIELD = re.compile(
     r"level|ts|caller|logger|msg|error|reason|took|duration|timeout|stacktrace|path|address"

@@ -14,13 +14,16 @@ import os
 import pathlib
 import re
 import time
-from typing import TYPE_CHECKING, TypeAlias
+from collections.abc import Callable
+from typing import TypeAlias
 
 import errors
 from backup import archiver_status, keeper_files, keeper_status
 from cluster.status import repairs
 from commands.diagnostics import redaction
 from commands.framework.admin_host import AdminHost
+from commands.framework.host import Host
+from commands.framework.result import CommandResult
 from commands.members import alarm_list, health, member_list
 from commands.security import certificates
 from etcd.admin import formatting
@@ -33,12 +36,6 @@ from keeper import systemd_unit
 from keeper.maintenance import store as maintenance_store
 from machine import journal_log, juju_exec, processes
 from tls import store
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from commands.framework.host import Host
-    from commands.framework.result import CommandResult
 
 Sections: TypeAlias = "dict[str, Callable[[], str]]"
 """Maps the name of each file in the report to a function that returns its content."""

@@ -3,34 +3,31 @@
 from __future__ import annotations
 
 import contextlib
+import pathlib
 import time
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable, Iterator
+from typing import Any
 
 import msgspec
 
 import errors
 from backup import keeper_files
 from backup.catalog.listing import format_duration
+from cluster.maintenance.room import Room
 from cluster.modes import table
 from commands.diagnostics.usage_growth import Growth, Sources
 from commands.framework import registry
 from commands.framework.host import Host
 from commands.framework.result import CommandResult
 from etcd.admin.formatting import format_size, format_table, wrap
+from etcd.client.api import Client
+from etcd.client.responses import EndpointStatus
 from etcd.server import config as etcd_config
 from etcd.server import host as machine_host
 from etcd.usage import forecast, scan, trend
+from etcd.usage.tally import PrefixUsage
 from values import durations
 from values.invalid import InvalidValueError
-
-if TYPE_CHECKING:
-    import pathlib
-    from collections.abc import Callable, Iterator
-
-    from cluster.maintenance.room import Room
-    from etcd.client.api import Client
-    from etcd.client.responses import EndpointStatus
-    from etcd.usage.tally import PrefixUsage
 
 MAX_SAMPLE = 600  # seconds
 _FAR_FUTURE = 365 * 86400  # seconds beyond which a forecast means nothing

@@ -3,31 +3,28 @@
 from __future__ import annotations
 
 import contextlib
+import pathlib
 import time
-from typing import TYPE_CHECKING, Any, NamedTuple
+from collections.abc import Callable, Iterator, Sequence
+from typing import Any, NamedTuple
 
 import msgspec
 
 import errors
 import progress
 from backup.admin import restore_target
+from backup.admin.operations import Operations
 from backup.admin.undelete.past import ClusterHistory, UndeletePoint
 from backup.admin.undelete.selection import Selection
 from backup.catalog import manifest
+from backup.catalog.listing import Listing
+from cluster.access.model import Permission
 from errors import BackupError
 from etcd.admin.formatting import format_size, format_table
 from etcd.client import auth, bulk
+from etcd.client.api import Client
 from etcd.usage import scan, trend
-
-if TYPE_CHECKING:
-    import pathlib
-    from collections.abc import Callable, Iterator, Sequence
-
-    from backup.admin.operations import Operations
-    from backup.catalog.listing import Listing
-    from cluster.access.model import Permission
-    from etcd.client.api import Client
-    from etcd.usage.tally import PrefixUsage
+from etcd.usage.tally import PrefixUsage
 
 _COLUMNS = ("PREFIX", "GAINED", "KEYS", "LIVE", "HISTORY")
 _MAX_USERS = 5  # the most users that a row of the table names

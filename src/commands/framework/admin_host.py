@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import pathlib
 import sys
-from typing import TYPE_CHECKING
+from collections.abc import Mapping
 
 import msgspec
 from msgspec import structs
@@ -16,16 +16,12 @@ from backup.local.catalog import LocalCatalog
 from backup.remote import rclone
 from cluster.model.mode import Mode
 from commands.framework import progress_bar
+from etcd.client.api import Client
 from etcd.datadir.root import DataRoot
 from etcd.server import service
 from hook.lifecycle import admin_command
 from hook.lifecycle.admin_command import AdminConfig
 from machine import untrusted
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-    from etcd.client.api import Client
 
 
 class AdminHost(msgspec.Struct):

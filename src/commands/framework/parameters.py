@@ -13,16 +13,14 @@ from __future__ import annotations
 
 import functools
 import pathlib
-from typing import TYPE_CHECKING, Any, TypeAlias, cast
+from collections.abc import Iterable, Mapping
+from typing import Any, TypeAlias, cast
 
 import yaml
 
 import errors
 from values import lengths, options, unit_paths
 from values.invalid import InvalidValueError, quote
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
 
 Schema: TypeAlias = "Mapping[str, Any]"
 

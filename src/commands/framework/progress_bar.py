@@ -5,13 +5,10 @@ from __future__ import annotations
 import contextlib
 import os
 import sys
-from typing import TYPE_CHECKING
+from collections.abc import Generator
 
 import progress
 from machine import untrusted
-
-if TYPE_CHECKING:
-    from collections.abc import Generator
 
 _INTERVAL = 0.25  # seconds between redraws
 _CLEAR_LINE = "\r\x1b[K"

@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 import json
-from typing import TYPE_CHECKING, Any
+from collections.abc import Mapping
+from typing import Any
 
 import msgspec
 
 from cluster.model.view import Member
 from etcd.admin import formatting
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
 
 _LONG_JSON = 100_000  # characters; Juju accepts about 128 KiB in one result
 

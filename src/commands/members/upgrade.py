@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from collections.abc import Sequence
+from typing import Any
 
 from msgspec import structs
 
@@ -19,9 +20,6 @@ from hook import run
 from hook.lifecycle import upgrade
 from hook.reconcile import fast_path
 from values import juju_run
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
 
 
 @registry.action("upgrade")

@@ -4,18 +4,19 @@ from __future__ import annotations
 
 import contextlib
 import re
-from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any
+from collections.abc import Mapping, Sequence
+from typing import Any
 
 import msgspec
 
 import background
 import errors
 from backup.pitr import choice
+from backup.pitr.recovery_points import RecoveryPoints
 from backup.restore import firewall
 from cluster.analysis import data_gate, wording
 from cluster.model.generation import member_name
-from cluster.model.view import DiskFacts
+from cluster.model.view import DiskFacts, Unit
 from cluster.rules import outdated_record
 from commands.framework import registry
 from commands.framework.action_base import ActionError, ActionHost
@@ -23,12 +24,6 @@ from commands.recovery import recover_preview
 from hook.context.unit import Node
 from hook.reconcile import served_data
 from values import juju_run
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from backup.pitr.recovery_points import RecoveryPoints
-    from cluster.model.view import Unit
 
 _QUICK_QUORUM_CHECK = 1.0  # seconds
 _HAS_QUORUM = "The cluster has quorum, so there is nothing to recover"

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Mapping, Sequence
 
 from backup import keeper_files
 from cluster.model.view import DiskFacts, Service
@@ -13,9 +13,6 @@ from hook.backups import fencing
 from hook.context.unit import Node
 from keeper import fencing as keeper_fencing
 from values import juju_run, plurals
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
 
 
 def check_other_members(node: Node, chosen: str) -> tuple[dict[str, str], str]:

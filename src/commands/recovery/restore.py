@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import logging
 import urllib.parse
-from typing import TYPE_CHECKING, Any
+from collections.abc import Mapping
+from typing import Any
 
 import ops
 from msgspec import structs
 
 from backup.restore import firewall, peer_transfer
-from cluster.model.generation import RemoteBackup, SharedFile, UnitSnapshot
+from cluster.model.generation import Generation, RemoteBackup, SharedFile, UnitSnapshot
 from cluster.modes import table
 from commands.framework import action_base, parameters, registry
 from commands.framework.action_base import ActionError, ActionHost, CharmInterface
@@ -18,19 +19,13 @@ from commands.recovery import restore_params, restore_source
 from commands.recovery.restore_source import RestoreSource
 from hook.access import record, restores
 from hook.backups.sources import RestoreSources
+from hook.context.unit import Node
 from hook.lifecycle import admin_command
 from hook.reconcile import fast_path
 from hook.restore import local_file, propose, sharing
 from hook.standby import orders
 from values import juju_run
 from values.juju_run import format_params
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-    from cluster.model.generation import Generation
-    from hook.context.unit import Node
-
 
 log = logging.getLogger(__name__)
 

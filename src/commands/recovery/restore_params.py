@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from collections.abc import Mapping
+from typing import Any
 
 from backup.admin import restore_target
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
 
 
 def pin_source(params: Mapping[str, Any], planned: Mapping[str, str]) -> dict[str, Any]:

@@ -4,32 +4,28 @@ from __future__ import annotations
 
 import contextlib
 import datetime
-from typing import TYPE_CHECKING, Any
+import pathlib
+from collections.abc import Generator, Mapping
+from typing import Any
 
 import msgspec
 from msgspec import structs
 
 import errors
+from backup.admin.restore_target import RestoreTarget
 from backup.local.store import ID_PREFIX
 from backup.restore import client_keys, firewall
+from backup.restore.snapshot_file import VerifiedFile
 from cluster.access.model import CHARM_PREFIX
-from cluster.model.generation import PointInTime, UnitSnapshot
+from cluster.model.generation import PointInTime, Snapshot, UnitSnapshot
 from commands.framework import parameters
 from commands.framework.action_base import ActionError, CharmInterface
 from hook.backups.sources import RestoreSources
+from hook.context.unit import Node
 from hook.lifecycle import install, installed_releases
 from hook.restore import local_file, propose, sharing, space_checks
 from values import juju_run
 from values.juju_run import format_params
-
-if TYPE_CHECKING:
-    import pathlib
-    from collections.abc import Generator, Mapping
-
-    from backup.admin.restore_target import RestoreTarget
-    from backup.restore.snapshot_file import VerifiedFile
-    from cluster.model.generation import Snapshot
-    from hook.context.unit import Node
 
 _SOURCES = ("path", "backup-id", "revision", "time")
 _NO_HASH = (

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import contextlib
+import pathlib
 import secrets
 import time
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
 import ops
@@ -14,12 +15,15 @@ from msgspec import structs
 import errors
 from backup.catalog import listing, manifest
 from backup.pitr import auth_history
+from backup.pitr.recovery_points import RebuildPlan
 from backup.remote.error_map import RemoteError
 from backup.standby import credentials, mirror
 from backup.standby import status as standby_status
 from backup.standby.follower import Follower
+from backup.standby.survey import PrimarySurvey
 from cluster.access.model import ROLE_PREFIX
 from cluster.model import rotation_record
+from cluster.model.generation import Generation
 from cluster.model.role_record import Order
 from cluster.modes import promotion
 from commands.framework import registry
@@ -27,20 +31,13 @@ from commands.framework.action_base import ActionError, ActionHost
 from etcd.offline import snapshot
 from etcd.storage import bbolt
 from hook.certificates import operator_clients
+from hook.context.unit import Node
 from hook.reconcile import fast_path
 from hook.restore import propose, sharing, space_checks
 from hook.standby import export as exports
+from relations.peer.relation import Peers
 from tls import inventory
 from values import juju_run
-
-if TYPE_CHECKING:
-    import pathlib
-
-    from backup.pitr.recovery_points import RebuildPlan
-    from backup.standby.survey import PrimarySurvey
-    from cluster.model.generation import Generation
-    from hook.context.unit import Node
-    from relations.peer.relation import Peers
 
 ALIVE_PERIOD = 180.0
 """Seconds, plus one archive interval, within which a running primary writes something."""

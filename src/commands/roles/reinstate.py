@@ -3,25 +3,21 @@
 from __future__ import annotations
 
 import time
-from typing import TYPE_CHECKING
+from collections.abc import Sequence
 
 import msgspec
 
 from backup.catalog import listing, manifest
 from backup.catalog.write_access import Claimant
 from backup.remote.error_map import RemoteError
+from backup.remote.rclone import Remote
 from backup.standby import successor
+from cluster.model.role_record import Order
 from cluster.modes import promotion
 from commands.framework import registry
 from commands.framework.action_base import ActionError, ActionHost
 from hook.reconcile import fast_path
 from values import juju_run
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from backup.remote.rclone import Remote
-    from cluster.model.role_record import Order
 
 _WARNING = (
     "The promoted application must stay stopped. This action cannot stop it, so both would serve\n"

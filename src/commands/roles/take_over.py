@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import json
 import re
-from typing import TYPE_CHECKING, Any
+from collections.abc import Sequence
+from typing import Any
 
 from cluster.analysis import queries, wording
 from cluster.model import versions
-from cluster.model.generation import Takeover, TakeoverPhase
+from cluster.model.generation import Generation, Takeover, TakeoverPhase
+from cluster.model.view import Member, View
 from cluster.takeover import rules
-from cluster.takeover.preconditions import Precondition
+from cluster.takeover.preconditions import OldCluster, Precondition
 from commands.backups import snapshot
 from commands.framework import registry, saved_files
 from commands.framework.action_base import ActionError, ActionHost
@@ -19,16 +21,9 @@ from etcd.client.api import Client
 from hook import run
 from hook.certificates.old_ca import forget as forget_old_cas
 from hook.context import config_rollout
+from hook.context.unit import Node
 from hook.reconcile import fast_path, takeover
 from values import juju_run
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from cluster.model.generation import Generation
-    from cluster.model.view import Member, View
-    from cluster.takeover.preconditions import OldCluster
-    from hook.context.unit import Node
 
 _CLASSIC_NAME = re.compile(r"[a-z][a-z0-9-]*[a-z][0-9]+")  # such as etcd0
 _OVERRIDE = "The parameter force skips this check, and cuts such clients off"

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from cluster.access.model import DB_USER
 from commands.framework import registry
 from commands.framework.action_base import ActionHost
@@ -12,11 +10,9 @@ from etcd.admin import formatting
 from etcd.client import auth
 from hook.access import operator_users, record
 from hook.certificates import operator_clients
+from hook.context.unit import Node
 from tls import issued
 from values import juju_run
-
-if TYPE_CHECKING:
-    from hook.context.unit import Node
 
 _COLUMNS = ("USER", "SOURCE", "ACCESS", "GRPC", "JSON GATEWAY")
 _KEYS = ("user", "source", "access", "grpc", "json-gateway")

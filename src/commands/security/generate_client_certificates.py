@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import json
+import pathlib
 import time
-from typing import TYPE_CHECKING, Any
+from collections.abc import Mapping
+from typing import Any
 
 from backup.standby import updates
 from backup.standby.mirror import Mirror
@@ -18,15 +20,10 @@ from hook.context.unit import Node
 from hook.reconcile import fast_path
 from hook.standby import export
 from tls import client_archive
+from tls.ca import CA
 from tls.issued import Access, IssuedCertificate
 from values import juju_run
 from values.juju_run import format_params
-
-if TYPE_CHECKING:
-    import pathlib
-    from collections.abc import Mapping
-
-    from tls.ca import CA
 
 _DEFAULT_NAME = "operator"
 

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import time
-from typing import TYPE_CHECKING, Any
+from collections.abc import Sequence
+from typing import Any
 
 from cluster.ca import rotation
 from cluster.model import rotation_record
@@ -14,13 +15,9 @@ from hook.backups.manager import EXPORT_KEY
 from hook.certificates import operator_clients, trust_state
 from hook.context.unit import Node
 from hook.reconcile import fast_path
+from relations.peer.relation import Peers
 from tls import certificate
 from values import durations, juju_run, plurals
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from relations.peer.relation import Peers
 
 
 @registry.action("rotate-ca")

@@ -3,21 +3,18 @@
 from __future__ import annotations
 
 import logging
-from typing import TYPE_CHECKING, NamedTuple
+import pathlib
+from collections.abc import Sequence
+from typing import NamedTuple
 
 import errors
 from cluster.analysis import identity
+from cluster.analysis.identity import Identity
 from etcd.admin import peer_port
+from etcd.client import responses
 from etcd.client.api import Client
 from etcd.datadir import inspection
-
-if TYPE_CHECKING:
-    import pathlib
-    from collections.abc import Sequence
-
-    from cluster.analysis.identity import Identity
-    from etcd.client import responses
-    from tls.pem_files import TLSFiles
+from tls.pem_files import TLSFiles
 
 log = logging.getLogger(__name__)
 

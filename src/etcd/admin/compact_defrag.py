@@ -6,7 +6,7 @@ import contextlib
 import math
 import time
 import types
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Mapping, Sequence
 
 import msgspec
 
@@ -18,15 +18,10 @@ from etcd.admin import blocking_calls, defrag_request, lease_locks, membership
 from etcd.admin.defrag_request import DefragStage
 from etcd.client import metrics
 from etcd.client.api import Client
+from etcd.client.responses import Membership
 from etcd.faults import stall
 from etcd.offline import snapshot
 from machine.waiting import wait_until
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
-
-    from etcd.client.responses import Membership
-
 
 _DEFRAG_TIMEOUT = 600.0  # seconds, in addition to the time to copy the database
 _RECOVERY_TIMEOUT = 60.0  # seconds for a defragmented member to serve reads again

@@ -16,16 +16,14 @@ import logging
 import pathlib
 import tempfile
 import time
-from typing import IO, TYPE_CHECKING
+from collections.abc import Generator, Iterable
+from typing import IO
 
 import errors
 from cluster.analysis import routing
 from machine import files, juju_exec, state_file
 from machine.state_file import StateFile
 from machine.waiting import wait_until
-
-if TYPE_CHECKING:
-    from collections.abc import Generator, Iterable
 
 log = logging.getLogger(__name__)
 

@@ -5,15 +5,13 @@ from __future__ import annotations
 import json
 import shlex
 import urllib.parse
-from typing import TYPE_CHECKING, Any
+from collections.abc import Mapping, Sequence
+from typing import Any
 
 import msgspec
 
 from values import sans
 from values.invalid import InvalidValueError, quote
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
 
 FORMATS: Mapping[str, Sequence[str]] = {
     "text": ("table", "plain"),

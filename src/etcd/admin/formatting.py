@@ -7,7 +7,8 @@ import json
 import re
 import textwrap
 import unicodedata
-from typing import TYPE_CHECKING, Any
+from collections.abc import Mapping, Sequence
+from typing import Any
 
 import msgspec
 from msgspec import structs
@@ -17,10 +18,6 @@ from cluster.model.view import Member
 from etcd.client import responses
 from etcd.client.api import Client
 from machine import untrusted
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
-
 
 WIDTH = 118
 """The characters in a line of output. Juju indents a result by two more."""

@@ -7,16 +7,14 @@ from __future__ import annotations
 
 import contextlib
 import time
-from typing import TYPE_CHECKING, NamedTuple
+from collections.abc import Generator
+from typing import NamedTuple
 
 import background
 import errors
 from etcd.client import responses
 from etcd.client.api import Client
 from machine.waiting import wait_until
-
-if TYPE_CHECKING:
-    from collections.abc import Generator
 
 
 class Lock(NamedTuple):

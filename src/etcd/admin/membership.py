@@ -3,16 +3,13 @@
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING
+from collections.abc import Iterable, Mapping, Sequence
 
 import errors
 from cluster.analysis import absence, queries
 from cluster.model.view import Member, Unit
 from etcd.client.api import Client
 from values.invalid import AmbiguousValueError, InvalidValueError, quote
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping, Sequence
 
 
 class OperatorError(errors.EtcdError):

@@ -9,23 +9,20 @@ import re
 import ssl
 import time
 import urllib.parse
-from typing import TYPE_CHECKING, Any, NamedTuple, cast
+from collections.abc import Callable, Sequence
+from typing import Any, NamedTuple, cast
 
 import msgspec
 
 import errors
+from cluster.model.view import Member
 from cluster.takeover.preconditions import OldCluster
 from etcd.client import auth, election, https, metrics
 from etcd.client.api import Client
 from machine import untrusted
 from tls import certificate
 from tls.generation_uri import GenerationId
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-
-    from cluster.model.view import Member
-    from tls.pem_files import TLSFiles
+from tls.pem_files import TLSFiles
 
 TIMEOUT = 5.0  # seconds for one request
 SAMPLE_SECONDS = 5.0  # how long the requests of clients are counted

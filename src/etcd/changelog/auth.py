@@ -8,15 +8,12 @@ identifies a state, and a later state always compares greater.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, NamedTuple
+import pathlib
+from typing import NamedTuple
 
 from etcd import proto
 from etcd.client.api import Client
 from etcd.storage import bbolt, bbolt_writer
-
-if TYPE_CHECKING:
-    import pathlib
-
 
 NO_USERS = 1
 """The auth revision of a cluster in which no user or role was ever created."""

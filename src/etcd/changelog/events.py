@@ -11,13 +11,11 @@ transaction (`checkIntervals` in `v3rpc/key.go`).
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, NamedTuple
+from collections.abc import Iterator
+from typing import NamedTuple
 
 import errors
 from etcd import protowire
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 SPLIT_SIZE = 4 << 20
 """The size in bytes at which a watch response is split. Revisions are never split."""

@@ -16,16 +16,13 @@ import array
 import contextlib
 import functools
 import itertools
+import pathlib
 import struct
 import tempfile
-from typing import TYPE_CHECKING
+from collections.abc import Iterator
 
 from etcd.changelog import events
 from etcd.storage import bbolt, wal
-
-if TYPE_CHECKING:
-    import pathlib
-    from collections.abc import Iterator
 
 _ROW = struct.Struct("<8s?qII")
 """A summarized row: its revision, whether it is a deletion, its key's ID, its size and a CRC mask.

@@ -16,11 +16,13 @@ import contextlib
 import gzip
 import io
 import json
+import pathlib
 import re
 import shutil
 import struct
 import zlib
-from typing import TYPE_CHECKING, NamedTuple
+from collections.abc import Generator, Iterable, Iterator
+from typing import BinaryIO, NamedTuple
 
 import msgspec
 from msgspec import structs
@@ -30,11 +32,6 @@ from etcd.changelog.events import ContinuityChecker, KeyChange
 from etcd.client import responses
 from machine import codec, files, untrusted
 from machine.untrusted import InputError
-
-if TYPE_CHECKING:
-    import pathlib
-    from collections.abc import Generator, Iterable, Iterator
-    from typing import BinaryIO
 
 FORMAT = 1
 MAX_HEADER_SIZE = 4 << 20  # bytes

@@ -13,7 +13,7 @@ import ssl
 import struct
 import time
 import urllib.parse
-from typing import TYPE_CHECKING
+from collections.abc import Iterator
 
 import h2.config
 import h2.connection
@@ -28,10 +28,6 @@ from etcd.changelog.events import Splitter
 from etcd.client import error_map, grpc_channel, https
 from etcd.client.transport import normalize_url
 from tls import pem_files
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
 
 _PROBE_INTERVAL = 1.0  # seconds between two progress requests
 _TIMEOUT = 10.0  # seconds without a response after which the watch fails

@@ -7,17 +7,14 @@ from __future__ import annotations
 
 import collections
 import itertools
-from typing import TYPE_CHECKING, NamedTuple
+from collections.abc import Callable, Mapping
+from typing import NamedTuple
 
 import msgspec
 from msgspec import structs
 
 from cluster.analysis import queries, wording
 from cluster.model.view import Member
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
-
 
 _EXTRA_ROUNDS = 3  # further rounds of reads after a round that showed a conflict
 

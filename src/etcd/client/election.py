@@ -4,15 +4,11 @@ from __future__ import annotations
 
 import contextlib
 import logging
-from typing import TYPE_CHECKING
+from collections.abc import Collection
 
 import errors
 from etcd.client import responses
 from etcd.client.api import Client
-
-if TYPE_CHECKING:
-    from collections.abc import Collection
-
 
 log = logging.getLogger(__name__)
 

@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING
+from collections.abc import Sequence
 
 import errors
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
 
 # Each entry has a part of etcd's error text (rpctypes/error.go, 3.4 to 3.7), the exception to
 # raise for that error, and the exception's message.

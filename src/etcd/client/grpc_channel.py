@@ -10,16 +10,13 @@ import os
 import threading
 import urllib.parse
 import warnings
-from typing import TYPE_CHECKING, Any
+from collections.abc import Generator, Iterator
+from typing import Any
 
 import errors
 from etcd import proto
 from etcd.client import error_map
 from tls.pem_files import TLSFiles
-
-if TYPE_CHECKING:
-    from collections.abc import Generator, Iterator
-
 
 REQUIRE_LEADER = (("hasleader", "true"),)
 """Request metadata that makes a member without a leader fail at once instead of waiting."""

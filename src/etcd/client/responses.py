@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, NamedTuple
+import pathlib
+from typing import NamedTuple
 
 import msgspec
 
@@ -10,9 +11,6 @@ from cluster.model.view import Alarm, Member
 from etcd import proto
 from etcd.client.comparison import Comparison
 from etcd.client.comparison import HashKV as HashKV
-
-if TYPE_CHECKING:
-    import pathlib
 
 
 class EndpointStatus(msgspec.Struct, frozen=True):

@@ -4,18 +4,15 @@ from __future__ import annotations
 
 import contextlib
 import os
+import pathlib
 import time
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Generator
 
 import errors
 from etcd.client import bulk
 from etcd.client.grpc_channel import Channel
 from etcd.storage import snapshot_hash
 from etcd.storage.snapshot_hash import SnapshotHasher
-
-if TYPE_CHECKING:
-    import pathlib
-    from collections.abc import Callable, Generator
 
 _STRIDE = 64 * 1024  # bytes of a rate-limited snapshot between two pauses
 

@@ -4,16 +4,13 @@ from __future__ import annotations
 
 import contextlib
 import time
-from typing import TYPE_CHECKING, Any, TypeVar
+from collections.abc import Callable, Generator, Sequence
+from typing import Any, TypeVar
 
 import errors
 from etcd import proto
 from etcd.client import error_map, grpc_channel, https
 from tls.pem_files import TLSFiles
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Generator, Sequence
-
 
 _T = TypeVar("_T")
 _USERS_CHANGED = "revision of auth store is old"

@@ -9,16 +9,13 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
+import pathlib
 import pwd
 import stat
-from typing import TYPE_CHECKING
 
 import errors
 from etcd.datadir import inspection
 from machine import files
-
-if TYPE_CHECKING:
-    import pathlib
 
 GROUP_TRAVERSE = 0o710
 """The mode of a root-owned directory that the etcd group may traverse."""

@@ -7,7 +7,8 @@ import datetime
 import errno
 import json
 import os
-from typing import TYPE_CHECKING, Any
+import pathlib
+from typing import Any
 
 import msgspec
 
@@ -17,9 +18,6 @@ from etcd.datadir import stamp as data_stamp
 from etcd.datadir.stamp import Stamp
 from machine import files, state_file, untrusted
 from machine.state_file import StateFile
-
-if TYPE_CHECKING:
-    import pathlib
 
 METADATA_FILE = StateFile(
     state_file.DATA_DIR / "kept/{name}/kept.json",

@@ -16,9 +16,9 @@ from __future__ import annotations
 
 import contextlib
 import os
+import pathlib
 import stat
 import time
-from typing import TYPE_CHECKING
 
 from msgspec import structs
 
@@ -30,9 +30,6 @@ from etcd.datadir.retained import RetainedData
 from etcd.datadir.stamp import FenceRecord, Stamp
 from machine import disks, files, state_file
 from machine.state_file import StateFile
-
-if TYPE_CHECKING:
-    import pathlib
 
 _UNCHECKED_COPY = StateFile(
     state_file.DATA_DIR / "current/unchecked-copy",

@@ -6,20 +6,16 @@ starting on the data.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+import pathlib
 
 import msgspec
 
 import errors
+from cluster.model.generation import Generation
 from cluster.model.view import Fenced
 from etcd.datadir import inspection
 from machine import codec, files, state_file
 from machine.state_file import Durability, StateFile
-
-if TYPE_CHECKING:
-    import pathlib
-
-    from cluster.model.generation import Generation
 
 UNKNOWN = "unknown"
 """Stands for the IDs of data whose stamp was lost without a copy. It matches no data."""

@@ -10,7 +10,8 @@ from __future__ import annotations
 import collections
 import contextlib
 import re
-from typing import TYPE_CHECKING, NamedTuple
+from collections.abc import Iterable, Iterator, Sequence
+from typing import NamedTuple
 
 import msgspec
 
@@ -21,9 +22,6 @@ from etcd.server import exit_reason, service
 from etcd.server.exit_reason import FailureKind
 from machine import codec, processes, state_file, untrusted
 from machine.state_file import Durability, StateFile
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Sequence
 
 PERIOD = 86400.0
 """Seconds for which a crash is reported."""

@@ -14,9 +14,10 @@ from __future__ import annotations
 
 import concurrent.futures
 import fcntl
+import pathlib
 import shutil
 import signal
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
 import errors
 import progress
@@ -24,10 +25,6 @@ from etcd.offline import snapshot
 from etcd.storage import bbolt, bbolt_writer
 from etcd.storage.bbolt import FormatError
 from machine import files
-
-if TYPE_CHECKING:
-    import pathlib
-    from collections.abc import Callable
 
 _KEYS = b"key"  # the bucket with a row for each revision of each key
 _COMPACTED = b"finishedCompactRev"

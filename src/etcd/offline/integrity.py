@@ -8,8 +8,9 @@ find the damage too.
 from __future__ import annotations
 
 import contextlib
+import pathlib
 import time
-from typing import TYPE_CHECKING
+from collections.abc import Collection
 
 from msgspec import structs
 
@@ -20,10 +21,6 @@ from etcd.server.exit_reason import ExitReason, FailureKind
 from etcd.storage import bbolt, wal
 from etcd.storage.bbolt import FormatError
 from machine import files
-
-if TYPE_CHECKING:
-    import pathlib
-    from collections.abc import Collection
 
 _CHECKSUM_TIMEOUT = 60.0  # seconds for verifying the WAL's checksums
 _SECTOR = 512  # bytes that a disk writes atomically (etcd, wal/decoder.go)

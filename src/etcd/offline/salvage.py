@@ -14,9 +14,10 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import pathlib
 import secrets
 import shutil
-from typing import TYPE_CHECKING
+from collections.abc import Iterable
 
 import errors
 import progress
@@ -29,10 +30,6 @@ from etcd.storage import bbolt, bbolt_writer, wal, wal_tail
 from etcd.storage.bbolt import FormatError
 from etcd.storage.wal_tail import LogProblem, Tail
 from machine import files, waiting
-
-if TYPE_CHECKING:
-    import pathlib
-    from collections.abc import Iterable
 
 _TIMEOUT = 600.0  # seconds to start, and again for the snapshot, besides reading and writing
 _RECOVERY_MARGIN = 0  # A recovery may use the whole disk, because it is the last resort.

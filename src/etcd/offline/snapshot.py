@@ -8,10 +8,12 @@ from __future__ import annotations
 import concurrent.futures
 import contextlib
 import os
+import pathlib
 import shutil
 import subprocess
 import time
-from typing import TYPE_CHECKING, Any
+from collections.abc import Generator
+from typing import Any
 
 import msgspec
 
@@ -24,10 +26,6 @@ from etcd.storage import bbolt, bbolt_writer, snapshot_hash
 from etcd.storage.bbolt import FormatError
 from machine import files, processes, untrusted
 from machine.untrusted import InputError
-
-if TYPE_CHECKING:
-    import pathlib
-    from collections.abc import Generator
 
 _CHUNK = 1024 * 1024
 SLOW_DISK = queries.DISK_READ_RATE  # the disk speed that timeouts assume, in bytes per second

@@ -9,9 +9,10 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import pathlib
 import shutil
 import time
-from typing import TYPE_CHECKING
+from collections.abc import Iterable
 
 from msgspec import structs
 
@@ -27,11 +28,6 @@ from etcd.server import service, temporary
 from etcd.server.temporary import TemporaryEtcdError
 from etcd.storage import bbolt, snapshot_hash, wal
 from machine import files, waiting
-
-if TYPE_CHECKING:
-    import pathlib
-    from collections.abc import Iterable
-
 
 SPACE_MARGIN = 256 << 20  # bytes for new WAL files, of the member and of its copy
 READY_TIMEOUT = 120.0  # seconds for etcd to start, in addition to the time to read its database

@@ -10,7 +10,7 @@ import contextlib
 import pathlib
 import sys
 import time
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
 import errors
 from etcd.release import staging
@@ -18,9 +18,6 @@ from etcd.server import config as etcd_config
 from etcd.server import hiding, service
 from machine import apt, disks, files, libraries, processes, state_file, systemd, users
 from machine.state_file import StateFile
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 INSTALL_UNIT = "etcd-install.service"
 _PROBLEM = StateFile(

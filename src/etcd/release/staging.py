@@ -19,7 +19,7 @@ import re
 import shutil
 import tempfile
 import time
-from typing import TYPE_CHECKING
+from collections.abc import Generator, Iterator
 
 import errors
 from cluster.model import versions
@@ -27,9 +27,6 @@ from etcd.release import tarball as release_tarball
 from etcd.server import service
 from machine import apt, disks, files, state_file
 from machine.state_file import StateFile
-
-if TYPE_CHECKING:
-    from collections.abc import Generator, Iterator
 
 COMMANDS = pathlib.Path("/usr/local/bin")
 PACKAGED = pathlib.Path("/usr/bin")

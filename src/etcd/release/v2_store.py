@@ -8,7 +8,8 @@ request. A new raft snapshot leaves the requests behind, but keeps the keys.
 from __future__ import annotations
 
 import json
-from typing import TYPE_CHECKING
+import pathlib
+from collections.abc import Iterator
 
 import msgspec
 
@@ -17,10 +18,6 @@ from etcd import proto
 from etcd.release import dry_run
 from etcd.storage import wal
 from machine import untrusted
-
-if TYPE_CHECKING:
-    import pathlib
-    from collections.abc import Iterator
 
 REMOVED_IN = (3, 6)
 """The first minor version without the v2 API."""

@@ -20,7 +20,7 @@ import struct
 import subprocess
 import time
 import urllib.parse
-from typing import TYPE_CHECKING
+from collections.abc import Generator, Iterable, Sequence
 
 from msgspec import structs
 
@@ -30,9 +30,6 @@ from etcd.server import exit_reason, service, temporary
 from etcd.server.config import InitialClusterState
 from etcd.server.exit_reason import FailureKind
 from machine import files, processes
-
-if TYPE_CHECKING:
-    from collections.abc import Generator, Iterable, Sequence
 
 READY_TIMEOUT = 60.0  # seconds; a busy machine can be slow to start etcd
 _POLL = 0.1  # seconds

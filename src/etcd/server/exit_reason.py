@@ -6,7 +6,8 @@ import enum
 import itertools
 import json
 import re
-from typing import TYPE_CHECKING, Any
+from collections.abc import Sequence
+from typing import Any
 
 import msgspec
 from msgspec import structs
@@ -15,9 +16,6 @@ import errors
 from etcd.server import service
 from machine import disks, processes, untrusted
 from machine.untrusted import InputError
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
 
 
 class FailureKind(enum.Enum):

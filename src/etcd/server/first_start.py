@@ -7,17 +7,14 @@ only when the log exists or etcd has exited.
 
 from __future__ import annotations
 
+import pathlib
 import time
-from typing import TYPE_CHECKING
 
 import errors
 from etcd.datadir import inspection
 from etcd.server import exit_reason, host, service
 from etcd.server.exit_reason import FailureKind
 from machine.waiting import wait_until
-
-if TYPE_CHECKING:
-    import pathlib
 
 TIMEOUT = 90.0
 """Seconds. etcd first contacts the other members, and waits up to 17 s for each that is down."""

@@ -27,16 +27,13 @@ import os
 import threading
 import time
 import urllib.parse
-from typing import TYPE_CHECKING
+from collections.abc import Generator, Sequence
 
 import background
 import errors
 from etcd.server import config as etcd_config
 from etcd.server import service
 from machine import processes, systemd, untrusted
-
-if TYPE_CHECKING:
-    from collections.abc import Generator, Sequence
 
 log = logging.getLogger(__name__)
 

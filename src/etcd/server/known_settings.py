@@ -11,17 +11,14 @@ import functools
 import pathlib
 import re
 import tempfile
-from typing import TYPE_CHECKING
 
 import errors
 from cluster.model import versions
 from etcd.server import service
+from etcd.server.config import Entries
 from machine import processes
 from values import extra_settings
-
-if TYPE_CHECKING:
-    from etcd.server.config import Entries
-    from values.extra_settings import ExtraSettings
+from values.extra_settings import ExtraSettings
 
 # etcd exits at the invalid URL if it has accepted the rest, so it never starts.
 _PROBE = 'listen-peer-urls: "invalid"\n{name}: [[0]]\n'

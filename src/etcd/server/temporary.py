@@ -13,7 +13,8 @@ import signal
 import socket
 import subprocess
 import time
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable, Generator
+from typing import Any
 
 import msgspec
 from msgspec import structs
@@ -26,9 +27,6 @@ from etcd.server.exit_reason import FailureKind
 from machine import files, processes
 from tls import pem_files
 from tls.ca import CA
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Generator
 
 _POLL = 0.1  # seconds between health checks during start-up
 _STOP_TIMEOUT = 30  # seconds to wait for an exit before killing the process

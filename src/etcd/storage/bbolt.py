@@ -22,16 +22,14 @@ import abc
 import bisect
 import contextlib
 import mmap
+import pathlib
 import struct
-from typing import TYPE_CHECKING, Any, NamedTuple
+from collections.abc import Iterator, Sequence
+from typing import Any, NamedTuple
 
 import msgspec
 
 from machine import files
-
-if TYPE_CHECKING:
-    import pathlib
-    from collections.abc import Iterator, Sequence
 
 MAGIC, VERSION = 0xED0CDAED, 2
 PAGE = struct.Struct("<QHHI")

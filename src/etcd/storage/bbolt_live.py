@@ -11,15 +11,13 @@ previous batch. This still works if the file has grown, or if a defragmentation 
 
 from __future__ import annotations
 
+import pathlib
 import time
-from typing import TYPE_CHECKING, NamedTuple, TypeVar
+from collections.abc import Callable, Iterator
+from typing import NamedTuple, TypeVar
 
 from etcd.storage import bbolt
 from etcd.storage.bbolt import FormatError
-
-if TYPE_CHECKING:
-    import pathlib
-    from collections.abc import Callable, Iterator
 
 _T = TypeVar("_T")
 

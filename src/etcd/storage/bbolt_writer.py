@@ -14,16 +14,13 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import itertools
+import pathlib
 import struct
-from typing import TYPE_CHECKING
+from collections.abc import Generator, Iterable, Mapping
+from typing import BinaryIO
 
 from etcd.storage import bbolt
 from etcd.storage.bbolt import LAST_KEY, Element, FormatError
-
-if TYPE_CHECKING:
-    import pathlib
-    from collections.abc import Generator, Iterable, Mapping
-    from typing import BinaryIO
 
 _NO_FREE_LIST = (1 << 64) - 1
 _BLOCK = 1 << 20

@@ -15,14 +15,11 @@ import contextlib
 import errno
 import pathlib
 import tempfile
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Iterable, Iterator
 
 from etcd.storage import bbolt
 from etcd.storage.bbolt import FormatError
 from machine import files
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator
 
 FOLDER = pathlib.Path("/var/tmp")  # noqa: S108 - for unnamed files; /tmp may be in memory
 _HEAD_SIZE = 128 << 10  # bytes that include both meta pages

@@ -13,19 +13,17 @@ decoded by hand. The functions that decode raise ValueError for malformed data.
 from __future__ import annotations
 
 import itertools
+import pathlib
 import re
 import struct
-from typing import TYPE_CHECKING, NamedTuple, cast
+from collections.abc import Callable, Iterator, Sequence
+from typing import NamedTuple, cast
 
 import google_crc32c
 import msgspec
 
 from etcd import protowire
 from machine import files
-
-if TYPE_CHECKING:
-    import pathlib
-    from collections.abc import Callable, Iterator, Sequence
 
 METADATA, ENTRY, STATE, CRC, SNAPSHOT = 1, 2, 3, 4, 5
 FILE_NAME = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})\.wal")

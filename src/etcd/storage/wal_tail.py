@@ -12,16 +12,14 @@ acknowledged although the log does not show them as committed.
 from __future__ import annotations
 
 import enum
-from typing import TYPE_CHECKING, NamedTuple
+import pathlib
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
 
 import msgspec
 
 from etcd.storage import wal
 from machine import files
-
-if TYPE_CHECKING:
-    import pathlib
-    from collections.abc import Iterator, Sequence
 
 _ZEROS = bytes(1 << 20)
 

@@ -9,8 +9,9 @@ from __future__ import annotations
 
 import contextlib
 import itertools
+import pathlib
 import time
-from typing import TYPE_CHECKING
+from collections.abc import Generator, Iterable, Iterator
 
 import msgspec
 
@@ -19,10 +20,6 @@ import progress
 from etcd.storage import bbolt, bbolt_live
 from etcd.usage import tally
 from etcd.usage.tally import Tally
-
-if TYPE_CHECKING:
-    import pathlib
-    from collections.abc import Generator, Iterable, Iterator
 
 _MILESTONE = 1 << 20  # bytes
 

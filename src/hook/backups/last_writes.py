@@ -15,7 +15,7 @@ import logging
 import os
 import pathlib
 import time
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
 import errors
 from backup import create, keeper_files, keeper_status
@@ -27,7 +27,9 @@ from backup.remote.error_map import RemoteError
 from cluster.model.view import Fault, Service
 from errors import BackupError
 from etcd.datadir import inspection
+from etcd.datadir.retained import RetainedData
 from etcd.datadir.root import DataRoot
+from etcd.datadir.stamp import Stamp
 from etcd.faults import fault_reports
 from etcd.server import service
 from hook.backups import related_remote
@@ -35,12 +37,6 @@ from keeper.archiver import outbox
 from machine import disks, files, state_file, waiting
 from machine.state_file import StateFile
 from values import durations
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from etcd.datadir.retained import RetainedData
-    from etcd.datadir.stamp import Stamp
 
 log = logging.getLogger(__name__)
 

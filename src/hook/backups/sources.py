@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from msgspec import structs
 
@@ -11,25 +11,21 @@ import errors
 from backup import secondary
 from backup.admin import operations, restore_target
 from backup.admin.chooser import Chooser, open_chooser
+from backup.admin.restore_target import RestoreTarget
+from backup.catalog.manifest import Manifest
 from backup.continuity import assessment
+from backup.continuity.assessment import Assessment
 from backup.pitr import archive, auth_history, choice, segment_list
 from backup.remote.error_map import RemoteError
 from backup.restore import fetch, total_loss
 from cluster.model import versions
-from cluster.model.generation import RemoteBackup
+from cluster.model.generation import RemoteBackup, UnitSnapshot
 from etcd.release import install
 from etcd.server import service
 from hook.backups import damage_reports, manager
 from hook.backups.manager import AUTH_KEY, Backups
 from hook.lifecycle import installed_releases
 from values import juju_run, plurals
-
-if TYPE_CHECKING:
-    from backup.admin.restore_target import RestoreTarget
-    from backup.catalog.manifest import Manifest
-    from backup.continuity.assessment import Assessment
-    from cluster.model.generation import UnitSnapshot
-
 
 log = logging.getLogger(__name__)
 

@@ -8,17 +8,13 @@ from __future__ import annotations
 
 import logging
 import time
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
 import errors
 from backup import worker
+from etcd.client.comparison import HashKV
 from etcd.faults import check_reports
 from keeper.backups import shared_checks
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from etcd.client.comparison import HashKV
 
 log = logging.getLogger("etcd-archiver")
 

@@ -13,8 +13,8 @@ from __future__ import annotations
 
 import logging
 import math
+import pathlib
 import shutil
-from typing import TYPE_CHECKING
 
 import background
 from backup import keeper_files
@@ -22,10 +22,6 @@ from backup.pitr import archive
 from backup.remote.error_map import RemoteError
 from keeper.archiver import spool
 from keeper.host import REAL, KeeperHost
-
-if TYPE_CHECKING:
-    import pathlib
-
 
 log = logging.getLogger("etcd-keeper")
 

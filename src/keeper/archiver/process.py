@@ -27,13 +27,15 @@ import os
 import pathlib
 import sys
 import threading
-from typing import TYPE_CHECKING, NoReturn
+from collections.abc import Callable
+from typing import NoReturn
 
 from msgspec import structs
 
 import background
 import errors
 from backup import archiver_status, keeper_files, source
+from backup.archiver_status import ArchiverStatus
 from backup.pitr import archive, journal
 from backup.remote.error_map import RemoteError
 from cluster.maintenance import blocking
@@ -53,11 +55,6 @@ from keeper.archiver.start import ArchivePosition, Base
 from keeper.host import REAL, KeeperHost
 from machine import processes, untrusted, users
 from machine.waiting import Backoff, wait_until
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from backup.archiver_status import ArchiverStatus
 
 log = logging.getLogger("etcd-archiver")
 

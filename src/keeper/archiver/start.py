@@ -2,16 +2,13 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, NamedTuple
+from collections.abc import Callable, Collection
+from typing import NamedTuple
 
+from backup.catalog.manifest import Manifest
 from backup.pitr import auth_history, recovery_points
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Collection
-
-    from backup.catalog.manifest import Manifest
-    from backup.pitr.archive import Segment
-    from etcd.changelog.auth import AuthState
+from backup.pitr.archive import Segment
+from etcd.changelog.auth import AuthState
 
 MAX_LAG_REVISIONS = 20_000
 """If a watch is further behind, sending the missed changes costs etcd more than a snapshot."""

@@ -2,16 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from backup import schedule
+from backup.catalog.manifest import Manifest
 from backup.pitr import auth_history
 from cluster.access.model import CHARM_PREFIX
 from etcd.changelog import auth
-
-if TYPE_CHECKING:
-    from backup.catalog.manifest import Manifest
-    from etcd.client.api import Client
+from etcd.client.api import Client
 
 _MAX_EMPTY = 1 << 20  # bytes; a larger database has had data
 _SAMPLE = 4  # keys to read, which is more than the charm itself stores

@@ -11,7 +11,7 @@ from __future__ import annotations
 import contextlib
 import logging
 import threading
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Sequence
 
 import background
 import errors
@@ -20,9 +20,6 @@ from cluster.analysis import queries
 from cluster.model.view import Member
 from etcd.client import election, responses
 from etcd.client.api import Client
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
 
 KEY = election.KEEPER_KEY
 TTL = 15  # seconds after which a dead unit loses the election key

@@ -4,30 +4,25 @@ from __future__ import annotations
 
 import logging
 import pathlib
-from typing import TYPE_CHECKING
+from collections.abc import Collection, Iterable
 
 from msgspec import structs
 
 from backup import create
+from backup.catalog.listing import Listing
+from backup.catalog.manifest import Manifest
 from backup.catalog.owner import Heartbeat
+from backup.catalog.repository import Catalog
 from backup.continuity import reverted
 from backup.continuity.assessment import Assessment, Stored, assess
 from backup.continuity.missing import FolderMemory
+from backup.keeper_files import Config
 from backup.pitr.archive import Archive
-from backup.remote import error_map
+from backup.remote import error_map, rclone
 from backup.remote.error_map import RemoteError
+from etcd.client.api import Client
 from keeper.backups import retention
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable
-
-    from backup.catalog.listing import Listing
-    from backup.catalog.manifest import Manifest
-    from backup.catalog.repository import Catalog
-    from backup.keeper_files import Config
-    from backup.remote import rclone
-    from etcd.client.api import Client
-    from keeper.host import KeeperHost
+from keeper.host import KeeperHost
 
 log = logging.getLogger("etcd-keeper")
 

@@ -11,18 +11,24 @@ from __future__ import annotations
 import contextlib
 import functools
 import logging
+import pathlib
 import shutil
-from typing import TYPE_CHECKING, NamedTuple
+from collections.abc import Callable, Generator, Iterable, Mapping, Sequence
+from typing import NamedTuple
 
 from msgspec import structs
 
 import background
 from backup import keeper_files, schedule
 from backup.catalog.listing import SNAPSHOTS, Listing
+from backup.catalog.manifest import Manifest
+from backup.catalog.pins import BackupPin
+from backup.catalog.repository import Catalog
 from backup.continuity.assessment import Assessment, Stored, assess
 from backup.continuity.missing import FolderMemory, Remembered
 from backup.pitr import index, journal
 from backup.pitr.archive import Archive, Segment
+from backup.pitr.pruning import Pruning
 from backup.remote import error_map, rclone
 from backup.remote.error_map import RemoteError
 from etcd.storage import snapshot_hash
@@ -30,19 +36,9 @@ from keeper.backups import copy_policy, retention
 from keeper.backups.copy_policy import Archives, CopyJob, Rounds
 from keeper.backups.retention import UnreadableManifests
 from keeper.backups.status import CopyStatus
-from keeper.host import REAL, KeeperHost
+from keeper.host import REAL, KeeperHost, StoreAccess
 from machine import files
 from values import juju_run
-
-if TYPE_CHECKING:
-    import pathlib
-    from collections.abc import Callable, Generator, Iterable, Mapping, Sequence
-
-    from backup.catalog.manifest import Manifest
-    from backup.catalog.pins import BackupPin
-    from backup.catalog.repository import Catalog
-    from backup.pitr.pruning import Pruning
-    from keeper.host import StoreAccess
 
 log = logging.getLogger("etcd-keeper")
 

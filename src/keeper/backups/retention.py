@@ -4,27 +4,21 @@ from __future__ import annotations
 
 import logging
 import math
+import pathlib
 import time
-from typing import TYPE_CHECKING
+from collections.abc import Collection, Iterable
 
 from backup.catalog import listing
 from backup.catalog.listing import Listing
 from backup.catalog.repository import Catalog
 from backup.continuity import expiry
 from backup.continuity.assessment import Assessment
+from backup.keeper_files import Config
 from backup.pitr import archive, journal
-from backup.remote import error_map
+from backup.remote import error_map, rclone
 from backup.remote.error_map import RemoteError
 from keeper.backups.policy import ArchiveSummary
-from keeper.host import REAL, KeeperHost
-
-if TYPE_CHECKING:
-    import pathlib
-    from collections.abc import Collection, Iterable
-
-    from backup.keeper_files import Config
-    from backup.remote import rclone
-    from keeper.host import Clock
+from keeper.host import REAL, Clock, KeeperHost
 
 log = logging.getLogger("etcd-keeper")
 

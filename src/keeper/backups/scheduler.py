@@ -12,7 +12,7 @@ import logging
 import operator
 import pathlib
 import shutil
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Generator
 
 from msgspec import structs
 
@@ -20,7 +20,7 @@ import background
 import errors
 from backup import archiver_status, keeper_files, keeper_status, schedule, worker
 from backup.continuity import vanished
-from backup.keeper_status import LocalStatus
+from backup.keeper_status import LocalStatus, Status
 from backup.pitr import auth_history, journal
 from backup.remote.error_map import RemoteError
 from etcd.changelog import auth
@@ -38,11 +38,6 @@ from keeper.backups.replicator import Replicator
 from keeper.backups.retention import ArchivePruner
 from keeper.backups.verifier import Verifier
 from keeper.host import REAL, KeeperHost
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Generator
-
-    from backup.keeper_status import Status
 
 log = logging.getLogger("etcd-keeper")
 

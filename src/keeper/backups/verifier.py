@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import contextlib
 import logging
+import pathlib
 import threading
-from typing import TYPE_CHECKING, NamedTuple
+from collections.abc import Sequence
+from typing import NamedTuple
 
 from msgspec import structs
 
@@ -28,11 +30,6 @@ from keeper.backups.policy import Verifying
 from keeper.host import REAL, KeeperHost
 from machine import files
 from machine.waiting import Backoff
-
-if TYPE_CHECKING:
-    import pathlib
-    from collections.abc import Sequence
-
 
 log = logging.getLogger("etcd-keeper")
 

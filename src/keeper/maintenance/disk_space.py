@@ -9,21 +9,17 @@ from __future__ import annotations
 
 import logging
 import time
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
 import errors
 from backup import keeper_files
 from cluster.maintenance import policy
+from cluster.maintenance.room import Room
 from etcd.client import raft_entries
 from etcd.client.api import Client
 from etcd.datadir import inspection
 from etcd.datadir.root import DataRoot
 from machine import disks
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from cluster.maintenance.room import Room
 
 log = logging.getLogger("etcd-keeper")
 

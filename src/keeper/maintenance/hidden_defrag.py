@@ -11,7 +11,7 @@ import logging
 import os
 import signal
 import time
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
 from msgspec import structs
 
@@ -20,6 +20,7 @@ import errors
 from cluster.analysis import absence
 from cluster.maintenance import policy
 from cluster.maintenance.model import Defragment, MaintenanceState, Situation
+from cluster.model.view import Member
 from etcd.admin import compact_defrag, lease_locks, peer_port
 from etcd.admin.defrag_request import DefragStage
 from etcd.client.api import Client
@@ -27,12 +28,7 @@ from etcd.faults import crashes, fault_reports
 from etcd.server import config as etcd_config
 from etcd.server import hiding
 from machine.waiting import wait_until
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from cluster.model.view import Member
-    from tls.pem_files import TLSFiles
+from tls.pem_files import TLSFiles
 
 log = logging.getLogger("etcd-keeper")
 

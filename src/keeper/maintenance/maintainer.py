@@ -9,8 +9,10 @@ from __future__ import annotations
 import contextlib
 import logging
 import math
+import pathlib
 import time
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable
+from typing import Any
 
 import msgspec
 from msgspec import structs
@@ -18,6 +20,7 @@ from msgspec import structs
 import background
 import errors
 from backup import create, keeper_files, keeper_status
+from backup.keeper_files import Inputs
 from cluster.maintenance import blocking, messages, policy, retention
 from cluster.maintenance.model import (
     Compact,
@@ -34,18 +37,12 @@ from cluster.maintenance.model import (
 )
 from etcd.admin import compact_defrag, defrag_request, lease_locks
 from etcd.client.api import Client
+from etcd.client.responses import EndpointStatus
 from etcd.datadir.root import DataRoot
 from etcd.server import hiding, host, service
 from etcd.usage import tally
 from keeper.maintenance import excess_history, hidden_defrag, store, survey
 from machine import untrusted
-
-if TYPE_CHECKING:
-    import pathlib
-    from collections.abc import Callable
-
-    from backup.keeper_files import Inputs
-    from etcd.client.responses import EndpointStatus
 
 log = logging.getLogger("etcd-keeper")
 

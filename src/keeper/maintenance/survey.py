@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+import pathlib
 import time
-from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -14,12 +14,8 @@ from cluster.maintenance.model import Database
 from cluster.model.view import Alarm, Member
 from etcd.admin import compact_defrag
 from etcd.client import metrics
-
-if TYPE_CHECKING:
-    import pathlib
-
-    from etcd.client.api import Client
-    from etcd.client.responses import EndpointStatus
+from etcd.client.api import Client
+from etcd.client.responses import EndpointStatus
 
 _PLACEHOLDER = Alarm(1, "NOSPACE")  # an alarm for a member ID that does not exist
 _COMMIT_WAIT = 0.3  # seconds; etcd commits its database every 0.1 s

@@ -12,25 +12,21 @@ import hashlib
 import itertools
 import logging
 import math
+import pathlib
 import time
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
 from backup import keeper_files, keeper_status
 from backup.remote.error_map import RemoteError
+from backup.remote.rclone import Remote
 from backup.standby import documents, updates
 from backup.standby.documents import Documents, Notice
+from cluster.model.role_record import Order, RoleRecord
 from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import FenceRecord
 from etcd.server import service
 from machine import state_file, systemd
 from machine.state_file import StateFile
-
-if TYPE_CHECKING:
-    import pathlib
-    from collections.abc import Callable
-
-    from backup.remote.rclone import Remote
-    from cluster.model.role_record import Order, RoleRecord
 
 log = logging.getLogger("etcd-keeper")
 

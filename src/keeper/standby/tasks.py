@@ -10,7 +10,8 @@ import math
 import pathlib
 import threading
 import time
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable
+from typing import Any
 
 from msgspec import structs
 
@@ -21,13 +22,9 @@ from backup.standby import credentials, mirror
 from backup.standby import status as standby_status
 from backup.standby import status as statuses
 from backup.standby.follower import Follower
+from backup.standby.survey import PrimarySurvey
 from backup.standby.tracker import SegmentTracker
 from machine.waiting import Backoff
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from backup.standby.survey import PrimarySurvey
 
 _IDLE = 5.0  # seconds between checks while there is nothing to do
 _LIST_INTERVAL = 60.0  # seconds between listings of the backups

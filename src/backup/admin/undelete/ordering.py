@@ -24,10 +24,8 @@ create replacements for the dependents.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, NamedTuple
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
+from collections.abc import Sequence
+from typing import NamedTuple
 
 _MAX_DEPTH = 6  # levels of ownership that are followed; this also ends a cycle of owners
 # Objects are written in numbered groups, called waves. This wave is for objects whose chain of

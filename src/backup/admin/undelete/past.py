@@ -5,7 +5,8 @@ from __future__ import annotations
 import contextlib
 import functools
 import time
-from typing import TYPE_CHECKING, NamedTuple
+from collections.abc import Callable, Generator, Iterable
+from typing import NamedTuple
 
 import errors
 import progress
@@ -13,15 +14,11 @@ from backup.admin import diff, restore_target
 from backup.admin.operations import Operations
 from backup.admin.undelete import kubernetes
 from backup.admin.undelete.selection import Selection
+from backup.pitr.archive import Segment
+from backup.pitr.history import SegmentChanges
 from errors import BackupError
+from etcd.client.api import Client
 from machine.waiting import wait_until
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Generator, Iterable
-
-    from backup.pitr.archive import Segment
-    from backup.pitr.history import SegmentChanges
-    from etcd.client.api import Client
 
 _SEARCH_PERIOD = 24 * 3600.0  # seconds of the archive that are searched for a deletion
 _ARCHIVE_DELAY = 120.0  # seconds by which a working archive may be behind, even on an idle cluster

@@ -4,16 +4,13 @@ from __future__ import annotations
 
 import contextlib
 import enum
+import pathlib
 import sqlite3
-from typing import TYPE_CHECKING
+from collections.abc import Generator, Iterator
 
 from backup.admin.undelete.ordering import WritePosition
 from errors import BackupError
 from etcd.client.bulk import NewKey
-
-if TYPE_CHECKING:
-    import pathlib
-    from collections.abc import Generator, Iterator
 
 _SCHEMA = """
 PRAGMA journal_mode = OFF;

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import itertools
-from typing import TYPE_CHECKING, NamedTuple
+from collections.abc import Iterator, Mapping
+from typing import NamedTuple
 
 import msgspec
 
@@ -14,12 +15,8 @@ from backup.admin.undelete.ordering import StoredObject, WritePosition
 from backup.admin.undelete.plan import SkipReason, UndeletePlan
 from backup.admin.undelete.selection import Selection, is_lock
 from etcd.client import bulk
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
-
-    from etcd.client.api import Client
-    from etcd.client.responses import KeyValue
+from etcd.client.api import Client
+from etcd.client.responses import KeyValue
 
 # An undelete cannot undo what has changed outside a deleted Kubernetes namespace.
 # The API server reassigns a deleted Service's cluster IP and node ports. The garbage collector

@@ -6,7 +6,7 @@ import contextlib
 import itertools
 import json
 import pathlib
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
 import msgspec
 from msgspec import structs
@@ -25,12 +25,8 @@ from backup.admin.undelete.writer import PlanWriter
 from errors import BackupError
 from etcd.admin import formatting
 from etcd.client import bulk
+from etcd.client.api import Client
 from etcd.usage import trend
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from etcd.client.api import Client
 
 _MAX_NAMED = 20  # the most restored keys that an `UndeleteOutcome` lists, without overwrite
 _MAX_NAMED_SKIPPED = 1000  # the most skipped keys that it lists by name, per reason

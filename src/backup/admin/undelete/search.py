@@ -10,8 +10,10 @@ import bisect
 import contextlib
 import itertools
 import math
+import pathlib
 import time
-from typing import TYPE_CHECKING, NamedTuple
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
 
 import msgspec
 
@@ -22,20 +24,15 @@ from backup.admin.undelete import grouping, scans
 from backup.admin.undelete.grouping import Deletes, Period
 from backup.admin.undelete.past import ClusterHistory, UndeletePoint
 from backup.admin.undelete.scans import ServerScan
+from backup.admin.undelete.selection import Selection
+from backup.pitr.archive import Segment
+from backup.pitr.history import SegmentChanges
 from backup.pitr.recovery_points import RecoveryPoints
 from errors import BackupError
 from etcd.changelog import segment
 from etcd.client import bulk
+from etcd.client.api import Client
 from etcd.usage import trend
-
-if TYPE_CHECKING:
-    import pathlib
-    from collections.abc import Iterable, Iterator
-
-    from backup.admin.undelete.selection import Selection
-    from backup.pitr.archive import Segment
-    from backup.pitr.history import SegmentChanges
-    from etcd.client.api import Client
 
 _MAX_SNAPSHOTS = 5  # each has to be restored into a temporary etcd
 MAX_EARLIER = 5  # earlier deletions that a search lists
