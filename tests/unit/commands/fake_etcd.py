@@ -94,7 +94,7 @@ class FakeTransport:
             return proto.AlarmResponse(alarms=alarms)
         return self.send(self.preferred, method, require_leader=True)
 
-    def channel(self, endpoint: str) -> Any:
+    def snapshot_channel(self, endpoint: str, **_: Any) -> Any:
         raise errors.UnreachableError(f"{endpoint}: connection refused")
 
     def get_page(self, *_: Any) -> str:
