@@ -56,6 +56,7 @@ class Pace:
         self._used_folder = ""  # the last in which it has listed its own backups
         self._owner: FolderOwner | None = None  # after the last step that listed the folder
         self._verifying: set[str] = set()  # the backups that a verification may be reading
+        self._verified_cluster: object = None  # the cluster's key when the last one started
         self._round: tuple[object, ...] = ()  # what the last round of copying may have known
         self._copied: Any = None  # the status at its end
 
@@ -101,6 +102,7 @@ class Pace:
             records.check_status(world)
         if _VERIFYING in started:
             self._verifying = leftovers.find_verified_pair(world)
+            self._verified_cluster = machine.app.cluster.key
         elif _VERIFYING not in before.tasks and "listing" in requests:
             self._verifying = set()
         if _COPYING in started:
@@ -213,7 +215,9 @@ class Pace:
             require(busy and app.options["interval"] < HOUR, "a backup is not compared")
             self._last["uncompared"] = world.now
         elif "backup" in requests:
-            require(not busy or app.options["interval"] >= HOUR, "a comparison is needless")
+            # The keeper has cancelled any verification of a cluster that was replaced.
+            needless = busy and self._verified_cluster == app.cluster.key
+            require(not needless or app.options["interval"] >= HOUR, "a comparison is needless")
             self._last["uncompared"] = -math.inf
         folder = records.read_folder(world, "primary")
         current = [n for n, each in folder.backups.items() if each.cluster_id == app.cluster.id]
