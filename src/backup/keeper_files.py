@@ -356,7 +356,7 @@ class KnownPeers(msgspec.Struct, frozen=True):
 
 
 class Inputs(msgspec.Struct, frozen=True):
-    """What the hooks have last told the keeper.
+    """The keeper's settings and instructions, as the last hook wrote them.
 
     Attributes:
         mode: the application's mode. It has no default, so that the `keeper.json` of release 1.3

@@ -122,13 +122,18 @@ def test_backup_counts_as_the_check_of_both_members(cluster):
     assert count_reads(client) == 4
 
 
-def test_backup_names_the_damaged_member_and_fails_only_if_it_is_the_source(cluster):
+def start_with_damaged_follower(cluster):
+    """Start three members. Return a damaged and a sound follower's units, and the leader."""
     cluster.bootstrap(3).client(timeout=30).put("kept", member_faults.VALUE)
     node = member_faults.follower(cluster)
     member_faults.corrupt_value(cluster, node)
     other, third = (each for each in cluster.nodes if each is not node)
     cluster.client(timeout=30).move_leader(cluster.client(third).status().member_id)
-    odd, good = Unit(cluster, node), Unit(cluster, other)
+    return Unit(cluster, node), Unit(cluster, other), third
+
+
+def test_backup_names_the_damaged_member_and_fails_only_if_it_is_the_source(cluster):
+    odd, good, _ = start_with_damaged_follower(cluster)
     bad, right = odd.back_up(), good.back_up()
     assert bad.differing_members == right.differing_members == (odd.id,)
     assert good.verify(right).matched is True
@@ -157,18 +162,13 @@ def test_slow_backup_is_compared_after_the_delay(cluster):
 
 
 def test_delayed_comparison_blames_only_a_backup_without_a_majority(cluster):
-    cluster.bootstrap(3).client(timeout=30).put("kept", member_faults.VALUE)
-    node = member_faults.follower(cluster)
-    member_faults.corrupt_value(cluster, node)
-    other, third = (each for each in cluster.nodes if each is not node)
-    cluster.client(timeout=30).move_leader(cluster.client(third).status().member_id)
-    odd, good = Unit(cluster, node), Unit(cluster, other)
+    odd, good, leader = start_with_damaged_follower(cluster)
     bad, right = odd.back_up(comparison_delay=600), good.back_up(comparison_delay=600)
     assert good.verify(right).matched is True  # Its first comparison is with the damaged member.
     with pytest.raises(verify.VerificationError) as caught:
         odd.verify(bad)
 
-    client = cluster.client(third, timeout=30)
+    client = cluster.client(leader, timeout=30)
     client.compact(client.put("key", "later"))
     with pytest.raises(verify.InconclusiveError):
         odd.verify(bad).record(bad.with_damage(caught.value), 1)

@@ -829,7 +829,7 @@ class World:
         if machine.joins and join_limits.has_joined(etcd):
             machine.joins.clear()
         joins = len(machine.joins) - bisect.bisect(machine.joins, self.now - 3600)
-        believes, shows = _in_order(machine.trusts), _in_order(machine.presented_cas)
+        trusted, shows = _in_order(machine.trusts), _in_order(machine.presented_cas)
         on_volume = machine.current.number if machine.current else 0
         started = max(hook.me.last_started, machine.last_started, on_volume)
         ahead = data_gate.find_ahead(generation, started, machine.last_served())
@@ -853,7 +853,7 @@ class World:
             committed=generation,
             proposal=hook.proposal,
             releases=releases,
-            trusted_cas=believes,
+            trusted_cas=trusted,
             timed_out=waited > self.policy.quorum_wait,
         )
 
