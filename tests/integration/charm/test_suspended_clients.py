@@ -49,11 +49,26 @@ def suspend_and_resume(cluster: Cluster, app: str, endpoint: str) -> str:
     return relation
 
 
-def test_advice_repairs_relation_that_was_locked_out_before_refresh(cluster, etcd_charm):
-    juju = cluster.juju
+@pytest.fixture(scope="module")
+def relation(cluster, etcd_charm) -> str:
+    """The ID of a relation that was locked out before the charm was refreshed."""
     relation = suspend_and_resume(cluster, "new", "etcd-client")
     cluster.says("etcd/0", "valid client certificate")
-    juju.refresh("etcd", path=etcd_charm)
+    cluster.juju.refresh("etcd", path=etcd_charm)
+    return relation
+
+
+@pytest.mark.usefixtures("relation")
+def test_refused_extra_setting_blocks_refreshed_unit_and_leaves_etcd_alone(cluster):
+    cluster.says("etcd/0", "separate settings with spaces", 400)
+    assert cluster.units()["etcd/0"].is_blocked
+    assert cluster.serves("etcd/0")
+    assert "extensive,max-wals=10" in cluster.shell("etcd/0", "cat /etc/etcd/etcd.conf.yaml")
+    cluster.juju.config("etcd", {"extra-settings": "metrics=extensive max-wals=10"})
+
+
+def test_advice_repairs_relation_that_was_locked_out_before_refresh(cluster, relation):
+    juju = cluster.juju
     cluster.says("etcd/0", f"`juju remove-relation {relation}`", 400)
     juju.cli("remove-relation", relation)
 
@@ -66,11 +81,6 @@ def test_advice_repairs_relation_that_was_locked_out_before_refresh(cluster, etc
     eventually(is_removed, 180, every=5)
     juju.integrate("new:etcd-client", "etcd:etcd-client")
     await_access(cluster, "new", expected=True)
-
-
-def test_refresh_keeps_extra_setting_that_is_now_refused(cluster):
-    assert cluster.says("etcd/0", "correct extra-settings").startswith("Healthy")
-    assert "extensive,max-wals=10" in cluster.shell("etcd/0", "cat /etc/etcd/etcd.conf.yaml")
 
 
 def test_library_regains_access(cluster):
