@@ -508,6 +508,8 @@ class Operations(msgspec.Struct, frozen=True):
         """
         assessed = self.find(wanted)[0] if self._is_local(wanted) else self.assess()
         found = assessed.listing
+        if found.primary_error:
+            raise BackupError(f"Nothing was unpinned: {found.primary_error}")
         name = wanted if wanted in found.pins else select(found, wanted).id
         if name not in found.pins:
             raise BackupError(f"{name} is not pinned. Nothing was changed")

@@ -169,7 +169,10 @@ def _select_named(listing: Listing, wanted: Named, damaged: Collection[str]) -> 
         raise RecoveryPointError(
             "no backup was specified. Give an ID from list-backups, or latest"
         )
-    if listing.primary_error and is_alias(name):
+    found = [
+        m for m in listing.manifests if m.id.startswith(name) or m.id.rpartition("-")[2] == name
+    ]
+    if listing.primary_error and not found:
         raise RecoveryPointError(
             f"cannot tell which backup {name!r} refers to: {listing.primary_error}. Run "
             "list-backups to see the backups on the secondary remote, and choose a backup by its "
@@ -185,9 +188,6 @@ def _select_named(listing: Listing, wanted: Named, damaged: Collection[str]) -> 
         if (verified := listing.without(damaged).protected_backup) is None:
             raise RecoveryPointError("no backup has been verified yet. Run verify-backup")
         return verified
-    found = [
-        m for m in listing.manifests if m.id.startswith(name) or m.id.rpartition("-")[2] == name
-    ]
     if not found:
         raise RecoveryPointError(f"there is no backup {name!r}. Run list-backups to see the IDs")
     if len(found) > 1:

@@ -327,8 +327,10 @@ class RecoveryPoints(msgspec.Struct, frozen=True, dict=True):
     @property
     def summary(self) -> str:
         """The restorable range and the number of gaps in it, described for the operator."""
+        unread = self.listing.primary_error
+        caveat = "; the primary remote cannot be read, and may have more" if unread else ""
         if not self.windows:
-            return "there are no recovery points"
+            return f"there are no recovery points{caveat}"
         first = self.windows[0]
         last = self.windows[-1]
         count = len(self.gaps)
@@ -337,7 +339,7 @@ class RecoveryPoints(msgspec.Struct, frozen=True, dict=True):
         began = manifest.format_time(min(math.ceil(first.began), last.ended))
         return (
             f"recoverable from {began} (revision {first.first}) to "
-            f"{manifest.format_time(last.ended)} (revision {last.last}), {gaps}"
+            f"{manifest.format_time(last.ended)} (revision {last.last}), {gaps}{caveat}"
         )
 
     @property

@@ -9,6 +9,7 @@ from backup.admin import output
 from backup.admin.operations import select
 from backup.catalog import pins
 from backup.catalog.listing import Listing
+from backup.pitr.recovery_points import RecoveryPointError, RecoveryPoints
 from backup.remote import error_map, selection
 from backup.remote.error_map import RemoteError
 from backup.remote.selection import Choice
@@ -59,6 +60,19 @@ def test_selecting_a_copy_needs_its_id_while_primary_is_down():
     for wanted in ("latest", "proven"):
         with pytest.raises(BackupError, match="list-backups"):
             select(found, wanted)
+
+
+@pytest.mark.parametrize("copies", [0, 1])
+def test_data_without_a_copy_is_not_called_missing_while_primary_is_down(copies):
+    new, old, _ = backups()
+    found = secondary.read(UnreachableFolder(listed()), Folder(listed(*[old] * copies)))
+    with pytest.raises(BackupError, match="far cannot be reached"):
+        select(found, new.id)
+    points = RecoveryPoints(found)
+    with pytest.raises(RecoveryPointError, match="primary remote cannot be read"):
+        points.plan_rebuild(new.revision)
+    with pytest.raises(RecoveryPointError, match="primary remote cannot be read"):
+        points.segment_at(new.taken_at)
 
 
 def test_copies_on_secondary_are_used_when_primary_is_empty():

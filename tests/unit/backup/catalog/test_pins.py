@@ -115,9 +115,7 @@ class UnreachableStore(memory_store.Store):
         raise RemoteError(error_map.Kind.UNREACHABLE, "no route to the store")
 
 
-def test_pin_is_rejected_while_primary_is_down(
-    tmp_path,
-):
+def test_pins_do_not_change_while_primary_is_down(tmp_path):
     """The keeper would overwrite the copy's pins with the primary's when it is back."""
     copy = memory_store.Store()
     old = memory_store.add(copy, 1, 10)
@@ -127,6 +125,10 @@ def test_pin_is_rejected_while_primary_is_down(
     with pytest.raises(errors.BackupError, match=r"was not pinned: no route to the store"):
         commands.pin(old.id, "before the upgrade", "etcd/0")
     assert memory_store.folder(copy).read().pins == {}
+    memory_store.folder(copy).pin(old.id, pins.new_pin("for the audit", "etcd/0", 1))
+    with pytest.raises(errors.BackupError, match="no route to the store"):
+        commands.unpin(old.id)
+    assert memory_store.folder(copy).read().pins.keys() == {old.id}
 
 
 def test_locked_pin_is_kept_and_explained(tmp_path):
