@@ -181,6 +181,9 @@ def check_caught_up(world: World) -> None:
     lacking = promises.find_restorable(verified, folder.segments.values()) - states
     since = world.now - app.options["archive_retention"] + _SLACK
     lacking = [s for s in lacking if s.written_at > since and app.cluster.head.at(s.revision) is s]
+    if world.buckets["primary"].locked_for:  # It keeps expired backups, which need no copy.
+        headers = [each.header for each in folder.segments.values()]
+        lacking = [s for s in lacking if any(h.first <= s.revision <= h.last for h in headers)]
     require(not lacking or not app.options["archive_interval"], "a point has no copy", lacking)
     status = next(m.keeper.status for m in app.machines if m.keeper.status.role == "holder")
     require(status.copies, "the status lacks the copies")

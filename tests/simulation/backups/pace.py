@@ -105,13 +105,15 @@ class Pace:
             self._verified_cluster = machine.app.cluster.key
         elif _VERIFYING not in before.tasks and "listing" in requests:
             self._verifying = set()
-        if _COPYING in started:
+        if _COPYING in started or not machine.app.options["copy"]:
             self._copied = None
         if (task := started.get(_COPYING)) and world.is_calm:
             machine.tasks[task] = self._watch_round(machine.tasks[task], requests)
         if "listing" in requests:
             self._owner = records.read_owner(world, world.buckets["primary"])
         self._last.update(dict.fromkeys(requests, before.at))
+        if world.buckets["primary"].down or world.buckets["primary"].read_only:
+            self._last.pop("heartbeat", None)  # A failed heartbeat is not repeated early.
         self._config, self._was_calm = machine.config, works and world.is_calm
 
     def _age(self, request: str) -> float:

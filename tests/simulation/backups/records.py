@@ -136,10 +136,12 @@ def check_denial(world: World, message: str) -> None:
         at = datetime.datetime.fromisoformat(f"{text}+00:00").timestamp()
         fair = max(beats) + 240 <= at < max(times.values()) + 2 * period + _SLACK
         require(fair, "an heir is given the wrong time", message)
+    # An owner learns only from its second heartbeat that the store forbids overwriting.
+    promised = period if any("/heartbeat-" in name for name in times) else 120.0
     if silence > 2 * period + _SLACK:
         require(not running, "a lost owner blocks its folder", message)
         require(off or "take-over=" in message, "no way to a lost owner's folder", message)
-    elif beats and world.now < max(beats) + 2 * period and owner.model != app.model:
+    elif beats and world.now < max(beats) + 2 * promised and owner.model != app.model:
         require("take-over=" not in message, "a running owner is called gone", message)
 
 
@@ -196,7 +198,10 @@ def check_new_owner_file(world: World, bucket: Bucket, content: bytes) -> None:
     stored = {f"{each.cluster_id:x}": each.deployment for each in backups}
     stored.pop(new.cluster_id, None)
     wanted = {name for name, deployment in stored.items() if deployment == app.deployment}
-    if before.deployment in app.heir_of:
+    # Restoring a predecessor's predecessor leaves the backups between them foreign.
+    source = app.restored and world.snapshots.get(app.restored.detail.id)
+    passed_over = source and source.deployment < before.deployment != app.deployment
+    if before.deployment in app.heir_of and not passed_over:
         wanted |= {old.cluster_id, *old.clusters} & stored.keys()
     require(wanted <= {*new.clusters}, "the owner file forgets a cluster", wanted)
     known = {each.id: each for each in old.earlier}
