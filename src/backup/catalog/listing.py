@@ -31,8 +31,8 @@ SNAPSHOTS = "snapshots"
 LEFTOVER_AGE = 86400.0  # seconds after which a file without a manifest counts as a failed upload
 _MOVE_DELAY = 60.0  # seconds for which a keeper may still write to a folder that was left
 _VERIFICATION_FIELDS = (
-    *("verified_at", "archive_verified_at", "compared", "damage"),
-    *("keys", "hash", "hash_compacted"),
+    *("verified_at", "archive_verified_at", "compared", "damage", "differing_members"),
+    *("keys", "hash", "hash_compacted", "cluster_hash"),
 )
 _MAX_PROBLEMS = 50  # further problems are only counted
 DOCUMENTS = (catalog_owner.FILE, catalog_owner.MOVE_FILE, catalog_owner.DELETIONS_FILE)

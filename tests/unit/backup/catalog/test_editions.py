@@ -9,6 +9,7 @@ import pytest
 from backup.catalog.owner import FolderOwner, Heartbeat
 from backup.catalog.signing import Keys
 from backup.remote.error_map import Kind, RemoteError
+from backup.verify import Verification
 from support import memory_store
 from support.any_record import replace
 
@@ -76,6 +77,17 @@ def test_edition_changes_only_the_verification_and_must_be_signed(store):
     memory_store.folder(store).update_manifest(replace(backup, damage="forged"))
     found = catalog.read().newest_verified
     assert (found.verified_at, found.sha256, found.damage) == (1.0, backup.sha256, "")
+
+
+@pytest.mark.parametrize("matched", [True, False, None])
+def test_edition_holds_the_whole_result_of_a_late_comparison(store, matched):
+    catalog = memory_store.folder(store, KEYS)
+    backup = memory_store.add(store, 0, 5, KEYS, verified_at=None, source_member=2)
+    recorded = Verification(5, 3, 77, 4, matched, 1.0, 0).record(backup, time.time())
+    catalog.update_manifest(recorded)
+    (found,) = catalog.read().manifests
+    assert replace(found, taken_at=backup.taken_at) == recorded
+    assert bool(found.doubt) is (matched is False)
 
 
 def test_editions_of_a_deleted_backup_are_leftovers(store):
