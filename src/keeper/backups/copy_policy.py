@@ -14,7 +14,7 @@ import msgspec
 from msgspec import structs
 
 from backup import secondary
-from backup.continuity import expiry, forks, missing
+from backup.continuity import expiry, forks, missing, reverted
 from backup.continuity.assessment import Assessment, assess
 from backup.pitr import archive
 from backup.pitr.recovery_points import RecoveryPoints
@@ -104,6 +104,8 @@ class Archives(NamedTuple):
 
 def find_refusal(job: CopyJob, copies: Assessment) -> str:
     """Return why the round must not continue, or "". Only listing needs no right to write."""
+    if job.elected and copies.mismatch == reverted.CAUSE:  # The primary remote has started over.
+        return copies.fork_message
     return copies.denial if job.elected or copies.mismatch == missing.CAUSE else ""
 
 

@@ -87,6 +87,12 @@ def test_replaced_cluster_expires_on_a_secondary_remote_that_got_it_late():
         assert history.play(root, 72691, script) == ""
 
 
+def test_copies_from_before_a_revert_call_for_no_restore_after_starting_over():
+    with seams.installed() as root:
+        script = ("wait", "restart", "resume", "restart", "empty_store", "wait")
+        assert history.play(root, 11749, script) == ""
+
+
 def test_advice_ends_the_copy_error_of_a_damaged_base_backup():
     with seams.installed() as root:
         assert history.play(root, 47759, ("heal", "corrupt", "heal", "toggle_copy")) == ""
