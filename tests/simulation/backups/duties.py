@@ -127,8 +127,12 @@ def check_new_segment(world: World, header: Header, after: int, seconds: float) 
         return
     if not after:
         stored = promises.read_folder(world, world.buckets["primary"], app.options["folder"])
-        headers = (each.header for each in stored.segments.values())
-        after = max((each.last for each in headers if each.cluster_id == cluster.id), default=0)
+        headers = [s.header for s in stored.segments.values() if s.header.cluster_id == cluster.id]
+        # The election may have moved away and back between two steps of this archiver.
+        overlaps = any(
+            h.first == header.first and h.member_id != header.member_id for h in headers
+        )
+        after = 0 if overlaps else max((each.last for each in headers), default=0)
     require(after in (0, header.first - 1), "a segment does not continue the archive", header)
     require(not archiver_status.FILE.read().gap, "the archiver reports a gap without a cause")
     has_news = header.size or cluster.auth_changed_at or cluster.auth.revision > 1

@@ -89,7 +89,9 @@ def _check_base(world: World, chosen: juju.Chosen, found: Snapshot) -> None:
         return
     newest = next(iter(backups))
     best = next((name for name in backups if name in folder.verified), newest)
-    usable = found.state in promises.find_restorable([backups[best]], folder.segments.values())
+    copied = records.read_folder(world, "copy").segments if world.machine.config.copy else {}
+    segments = (copied | folder.segments).values()
+    usable = found.state in promises.find_restorable([backups[best]], segments)
     wanted = best if usable and backups[best].auth == backups[newest].auth else newest
     require(chosen.source.id == wanted, "latest is built from the wrong backup", wanted)
 

@@ -151,6 +151,8 @@ class Pace:
         can_write = not (bucket.locked_for or bucket.down or bucket.read_only)
         if late and can_write and status.role == "holder" and "listing" in requests:
             owns = records.find_owner(world, bucket) is world.machine.app
+            # If its backups are damaged, a recovered cluster cannot show that it is the owner.
+            owns = owns and not (world.corrupted and status.write_denial and not status.mismatch)
             require(not owns or status.mismatch == "missing", "a heartbeat is late")
 
     def _check_listings(self, requests: list[str]) -> None:

@@ -137,7 +137,8 @@ def check_denial(world: World, message: str) -> None:
         fair = max(beats) + 240 <= at < max(times.values()) + 2 * period + _SLACK
         require(fair, "an heir is given the wrong time", message)
     # An owner learns only from its second heartbeat that the store forbids overwriting.
-    promised = period if any("/heartbeat-" in name for name in times) else 120.0
+    slow = [at for name, at in times.items() if "/heartbeat-" in name]
+    promised = period if slow and max(slow) == max(beats) else 120.0
     if silence > 2 * period + _SLACK:
         require(not running, "a lost owner blocks its folder", message)
         require(off or "take-over=" in message, "no way to a lost owner's folder", message)
@@ -168,7 +169,8 @@ def _check_left_out(world: World, text: str, found: Snapshot) -> None:
     """Check the warnings about the backups and the segments that a restore cannot use."""
     app, bucket = world.machine.app, world.buckets["primary"]
     folder = promises.read_folder(world, bucket, app.options["folder"])
-    if "is not used" in text and not (world.known_damaged or world.tied or world.tampered_at):
+    damaged = any(each.damaged for each in world.snapshots.values())
+    if "is not used" in text and not (damaged or world.tied or world.tampered_at):
         require(len(app.heir_of) > 1 or world.other, "a sound backup is called unusable", text)
     own = [name for name, each in world.snapshots.items() if each.cluster_id == found.cluster_id]
     stem = f"{app.options['folder']}/snapshots/"
