@@ -15,9 +15,10 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from msgspec import structs
 
+from backup import archiver_status
 from backup.catalog.manifest import Manifest
 from simulation.backups import leftovers, promises, records
-from simulation.backups.world import HOUR, require
+from simulation.backups.world import HOUR, WEEK, require
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -181,7 +182,10 @@ class Pace:
         if "listing" not in work:
             require(age < period, "a listing is overdue", age)
         elif not (self._verifying or {"backup", "archive listing"} & {*work}):
-            require(age >= period - _STEP, "the folder is listed for no reason", age)
+            # The backup that an archiver has asked for may have been taken on demand.
+            asked = machine.archiver and archiver_status.FILE.read().wanted > status.newest_at
+            asked = asked and machine.keeper.status.newest != status.newest
+            require(asked or age >= period - _STEP, "the folder is listed for no reason", age)
 
     def _check_pruning(self, requests: list[str]) -> None:
         """Check that pruning follows each backup, and is otherwise done once an hour."""
@@ -281,17 +285,21 @@ class Pace:
                 self._last["round"] = world.now
                 self._copied = machine.keeper._replicator._status
                 if not self._copied.copy_error:
-                    self._check_requests_of_round({*before})
+                    self._check_requests_of_round(before)
                     self._check_result_of_round(before, needed, pinned)
 
         return run_and_check
 
-    def _check_requests_of_round(self, before: set[str]) -> None:
-        """Check that no request was needless. `before` has the earlier names of the copies."""
-        requests = collections.Counter(self._world.requests)
-        new = self._world.buckets["copy"].objects.keys() - before
+    def _check_requests_of_round(self, before: dict[str, Any]) -> None:
+        """Check that no request was needless. `before` has the copies before the round."""
+        world = self._world
+        requests = collections.Counter(world.requests)
+        new = world.buckets["copy"].objects.keys() - before
+        # Only the round's own upload may show that the week of a replaced cluster is over.
+        shown = max((at for _, at in before.values()), default=0.0)
+        week_ends = any(shown < at + WEEK <= world.now for at in world.replaced_at.values())
         for request, suffix in (("copy backup", ".db"), ("copy segment", ".seg")):
-            kept = sum(each.endswith(suffix) for each in new)
+            kept = week_ends + sum(each.endswith(suffix) for each in new)
             require(requests[request] <= kept, "a round deletes what it has copied", requests)
         require(requests["copy listing"] == 1 + requests["copy backup"], "copies are listed again")
         listings = requests["archive listing"], requests["copy archive listing"]

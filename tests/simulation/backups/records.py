@@ -183,8 +183,10 @@ def _check_left_out(world: World, text: str, found: Snapshot) -> None:
     lost = f"revisions {found.state.revision + 1} to {end} cannot be restored"
     if end > found.state.revision:
         require(lost in text, "no warning names the revisions after a gap", text)
-    else:
-        require("cannot be restored" not in text, "a warning invents a gap", text)
+    elif "cannot be restored" in text:
+        copies = promises.read_folder(world, world.buckets["copy"], app.options["folder"])
+        later = (each.header.last > found.state.revision for each in copies.segments.values())
+        require(any(later), "a warning invents a gap", text)
 
 
 def check_new_owner_file(world: World, bucket: Bucket, content: bytes) -> None:
