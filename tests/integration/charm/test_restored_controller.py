@@ -53,6 +53,7 @@ def test_cluster_serves_until_the_records_follow(home, juju_model, etcd_charm, t
     with juju_model() as juju:
         juju.deploy(etcd_charm, "etcd", num_units=2, config={"recover-total-loss": True})
         cluster = Cluster(juju).wait_healthy(2)
+        cluster.put("saved", "yes")
         for unit in cluster.units():
             cluster.etcdctl(unit, "snapshot save /root/saved.db")
         copy_database(home / "state.db", tmp_path / "controller.db")
