@@ -298,7 +298,8 @@ class Pace:
         # Only the round's own upload may show that the week of a replaced cluster is over.
         shown = max((at for _, at in before.values()), default=0.0)
         owner = records.read_owner(world, world.buckets["primary"])
-        week_ends = any(shown < each.replaced_at + WEEK <= world.now for each in owner.earlier)
+        earlier = owner.earlier if owner else ()
+        week_ends = any(shown < each.replaced_at + WEEK <= world.now for each in earlier)
         for request, suffix in (("copy backup", ".db"), ("copy segment", ".seg")):
             kept = week_ends + sum(each.endswith(suffix) for each in new)
             require(requests[request] <= kept, "a round deletes what it has copied", requests)
