@@ -403,6 +403,8 @@ class Events(Runner):
         newest = next((each.newest for each in elected if not each.write_denial), "")
         if not newest or bucket.settings.local_folders or bucket.down or app.cluster.alarm:
             return
+        if world.tied and newest not in list(invariants.read_folder(world).backups)[:1]:
+            return  # A verification has just cleared a later backup, so this one may expire.
         part = self.random.choice((newest, ""))
         bucket.objects = {name: each for name, each in bucket.objects.items() if part not in name}
         world.tampered_at = world.now
