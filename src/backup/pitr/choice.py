@@ -172,6 +172,7 @@ def _select_named(listing: Listing, wanted: Named, damaged: Collection[str]) -> 
     found = [
         m for m in listing.manifests if m.id.startswith(name) or m.id.rpartition("-")[2] == name
     ]
+    # `latest` and `proven` match no ID, so they are refused here too.
     if listing.primary_error and not found:
         raise RecoveryPointError(
             f"cannot tell which backup {name!r} refers to: {listing.primary_error}. Run "

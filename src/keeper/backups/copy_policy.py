@@ -104,7 +104,9 @@ class Archives(NamedTuple):
 
 def find_refusal(job: CopyJob, copies: Assessment) -> str:
     """Return why the round must not continue, or "". Only listing needs no right to write."""
-    if job.elected and copies.mismatch == reverted.CAUSE:  # The primary remote has started over.
+    # The primary remote has started over, so only the copies are from before the revert. Their
+    # denial would advise a restore, which would not use them.
+    if job.elected and copies.mismatch == reverted.CAUSE:
         return copies.fork_message
     return copies.denial if job.elected or copies.mismatch == missing.CAUSE else ""
 

@@ -147,7 +147,7 @@ class History(Events):
     def check_archive_resumes(self) -> None:
         """Check that the newest changes can be restored within minutes, whatever the interval."""
         world = self.world
-        # Such a backup is replaced within an hour.
+        # A disputed or damaged backup is replaced within an hour.
         unsound = world.tied or any(each.damaged for each in world.snapshots.values())
         for _ in range(6):
             self.poll_all(1, 1200.0 if unsound else 300.0)

@@ -295,7 +295,8 @@ class Pace:
         world = self._world
         requests = collections.Counter(world.requests)
         new = world.buckets["copy"].objects.keys() - before
-        # Only the round's own upload may show that the week of a replaced cluster is over.
+        # Expiry goes by the time of the store's newest object. So a round may copy a backup of a
+        # replaced cluster, and learn only from that upload that the cluster's week is over.
         shown = max((at for _, at in before.values()), default=0.0)
         owner = records.read_owner(world, world.buckets["primary"])
         earlier = owner.earlier if owner else ()
