@@ -142,7 +142,8 @@ here. A large file is also copied and verified, and each unit checks every page 
 **The outage of a restore** lasts until the leader has published its confirmation, and the units
 have read it. That is the price of a rollback that loses no write. It also includes an election,
 whose delay is random. Meanwhile, each member compacts its history, because the restore has raised
-the revision. That takes as much CPU time as etcd's start, and the restore by hand leaves it out.
+the revision. The restore by hand leaves that out. Without it, the outage at 50,000 keys is about
+30% shorter, but the unreadable history keeps its space, and could fill the quota.
 
 **A new unit** mostly waits for etcd's transfer of the database. If that takes over 20 seconds, it
 is promoted only after it has loaded the database, so expect more than the extrapolated time.
