@@ -158,15 +158,21 @@ def check_named_backup(world: World) -> None:
             found = str(error)
         if found != wanted:
             raise Violation(f"a name does not select its backup: {name}, {found}")
-    verified = [name for name in (*own, *folder.backups) if name in folder.verified]
-    for alias, names in (("latest", own), ("proven", verified), ("19700101", [])):
+    newest_verified = {}
+    for name, each in folder.backups.items():
+        if name in folder.verified:
+            newest_verified.setdefault(each.deployment, name)
+    # Of several earlier deployments, the one that the data came from need not be the last.
+    mine = newest_verified.get(app.deployment)
+    proven = [mine] if mine else list(newest_verified.values())
+    for alias, names in (("latest", own[:1]), ("proven", proven), ("19700101", [])):
         try:
             found = juju.choose_source(backup_id=alias).source.id
         except juju.REFUSALS as error:  # If there is newer data, the message offers the backup.
             found = "".join(re.findall(r"anyway, .* backup-id=(\S+)", str(error)))
             helpful = names or re.search("list-backups|verify-backup", str(error))
             require(helpful, "a refusal does not say how to find a backup", error)
-        require(found == "".join(names[:1]), "a name selects the wrong backup", (alias, found))
+        require(found in (names or [""]), "a name selects the wrong backup", (alias, found))
 
 
 def check_damage_is_contained(world: World) -> None:
