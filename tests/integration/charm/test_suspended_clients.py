@@ -80,6 +80,9 @@ def test_advice_repairs_relation_that_was_locked_out_before_refresh(cluster, rel
 
     eventually(is_removed, 180, every=5)
     juju.integrate("new:etcd-client", "etcd:etcd-client")
+    # The earlier charm's etcd does not enforce a prefix, so the new relation needs an upgrade.
+    cluster.says("etcd/0", "`juju run etcd/leader upgrade`")
+    cluster.run("upgrade", confirm=True)
     await_access(cluster, "new", expected=True)
 
 
