@@ -51,7 +51,7 @@ def check_folder(world: World, place: str, before: dict[str, Any], needed: set[s
         young = [s for s in segments.values() if s.ended > now - period - _SLACK]
         since = world.now - shortest[cluster_id]
         starts = [s for s in young if not any(_precedes(p, s, since) for p in young)]
-        kept.update(*(_list_bases(backups, each) for each in starts))
+        kept.update(*(_list_bases(backups, each, segments) for each in starts))
         newest = next(iter(ours), "")
         revisions = [b.state.revision for b in backups.values()]
         reached = backups[newest].state.revision if newest in backups else math.inf
@@ -92,13 +92,16 @@ def _precedes(earlier: Changes, later: Changes, since: float) -> bool:
     return joined and earlier.ended > since + _SLACK
 
 
-def _list_bases(backups: dict[str, Snapshot], segment: Changes) -> set[str]:
+def _list_bases(
+    backups: dict[str, Snapshot], segment: Changes, segments: dict[str, Changes]
+) -> set[str]:
     """Return the backups from which the start of a segment may be rebuilt."""
     first = segment.header.first
     revisions = {each.state.revision for each in backups.values()}
     before = sorted(each for each in revisions if each < first)
     usable = before[-1:]
-    if not (before and segment.header.size):  # No replay leads into the segment.
+    joined = first - 1 in {*revisions, *(each.header.last for each in segments.values())}
+    if not (before and joined and segment.header.size):  # No replay leads into the segment.
         usable = [*before[-2:], *(each for each in revisions if each >= first)]
     return {name for name, each in backups.items() if each.state.revision in usable}
 

@@ -18,7 +18,7 @@ from msgspec import structs
 from backup import archiver_status
 from backup.catalog.manifest import Manifest
 from simulation.backups import leftovers, promises, records
-from simulation.backups.world import HOUR, WEEK, require
+from simulation.backups.world import DAY, HOUR, WEEK, require
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -295,14 +295,15 @@ class Pace:
         world = self._world
         requests = collections.Counter(world.requests)
         new = world.buckets["copy"].objects.keys() - before
-        # Expiry goes by the time of the store's newest object. So a round may copy a backup of a
-        # replaced cluster, and learn only from that upload that the cluster's week is over.
+        # Expiry goes by the time of the store's newest object. So a round may copy a backup, and
+        # learn only from that upload that days have passed, or a replaced cluster's week is over.
         shown = max((at for _, at in before.values()), default=0.0)
         owner = records.read_owner(world, world.buckets["primary"])
         earlier = owner.earlier if owner else ()
         week_ends = any(shown < each.replaced_at + WEEK <= world.now for each in earlier)
+        surprised = week_ends or 0 < shown < world.now - DAY
         for request, suffix in (("copy backup", ".db"), ("copy segment", ".seg")):
-            kept = week_ends + sum(each.endswith(suffix) for each in new)
+            kept = surprised + sum(each.endswith(suffix) for each in new)
             require(requests[request] <= kept, "a round deletes what it has copied", requests)
         require(requests["copy listing"] == 1 + requests["copy backup"], "copies are listed again")
         listings = requests["archive listing"], requests["copy archive listing"]
