@@ -15,7 +15,9 @@ def test_overdue_check_shows_on_every_unit_until_a_backup_compares_the_member(ju
     _, address = bucket.serve(juju)
     juju.deploy(etcd_charm, "etcd", num_units=2)
     cluster = Cluster(juju).wait_healthy(2)
-    full, other = cluster.units()
+    # The raft follower's keeper is elected, and compares the backups. So it must have room.
+    full = cluster.raft_leader()
+    (other,) = set(cluster.units()) - {full}
 
     def overdue(unit: str) -> str:
         return cluster.run("health", unit).results.get("data-check", "")
