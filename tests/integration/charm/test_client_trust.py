@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import calendar
 import json
 import pathlib
 import shlex
 import subprocess
+import time
 
 import client_trust
 import pytest
@@ -13,7 +15,6 @@ import release
 import released_charms
 from cluster_under_test import Cluster, eventually
 
-from cluster.analysis import wording
 from tls import inventory
 
 FIRST, SECOND = released_charms.RELEASED[:2]
@@ -71,7 +72,7 @@ def test_generated_certificate_matches_action_results(clusters, tmp_path):
     (issued,) = inventory.details((tmp_path / "client.crt").read_bytes())
     assert (issued.subject, issued.serial) == ("alice", results["serial"])
     assert results["common-name"] == "alice"
-    assert results["expires"].replace("T", " ").startswith(wording.format_time(issued.not_after))
+    assert calendar.timegm(time.strptime(results["expires"], "%Y-%m-%dT%XZ")) == issued.not_after
 
 
 def test_credentials_from_classic_action_can_connect_to_etcd(clusters, tmp_path):
