@@ -17,11 +17,11 @@ class Requirer(ops.CharmBase):
         events = self.etcd.on
         framework.observe(self.on.config_changed, self._update_request)
         framework.observe(events.status_raised, self._show_rejection)
+        framework.observe(events.status_resolved, self._clear_rejection)
         for event in (
             events.resource_created,
             events.endpoints_changed,
             events.authentication_updated,
-            events.status_resolved,
         ):
             framework.observe(event, self._use_answer)
 
@@ -38,6 +38,11 @@ class Requirer(ops.CharmBase):
 
     def _show_rejection(self, event) -> None:
         self.unit.status = ops.BlockedStatus(f"{event.status.code} {event.status.message}")
+
+    def _clear_rejection(self, event) -> None:
+        # The library repeats this event for an earlier rejection at every change of the databag.
+        if self.unit.status.message.startswith(f"{event.status.code} "):
+            self._use_answer(event)
 
     def _use_answer(self, event) -> None:
         relation = event.relation
