@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import contextlib
 import shlex
+import uuid
 
 from cluster_under_test import TLS, Cluster, eventually
 
 SIGNAL_KEEPER = "systemctl kill --kill-whom=main etcd-keeper -s"
 PID = "systemctl show etcd --property=MainPID --value"
-_IS_COPYING = "ls /var/lib/etcd/current/etcd/member/snap/db.tmp.*"
+_IS_COPYING = "find /var/lib/etcd/current/etcd/member/snap -name 'db.tmp.*'"
+_LOGS = "journalctl -u etcd-keeper -u hold-snapshot -u 'run-*' -n 40 -o short-precise --no-pager"
 # etcd cannot finish a copy while a snapshot is open. The keeper is frozen from the restart until
 # the snapshot has begun. The firewall rule lets the user etcd through.
 _HOLD_SNAPSHOT = f"""
@@ -32,6 +34,14 @@ def running(cluster: Cluster, unit: str, start=None):
 
     `start` starts it. The default is `etcd-admin defrag`, for that member only.
     """
+    service = f"run-defrag-{uuid.uuid4().hex}"
+
+    def is_copying() -> bool:
+        waiting = start or int(cluster.shell(unit, PID.replace("etcd", service)))
+        found = cluster.shell(unit, _IS_COPYING)
+        assert found or waiting, f"The defragmentation has ended:\n{cluster.shell(unit, _LOGS)}"
+        return bool(found)
+
     script = f"echo {shlex.quote(_HOLD_SNAPSHOT)} > /run/hold-snapshot"
     holder = f"systemd-run --collect --unit=hold-snapshot sh /run/hold-snapshot $({PID})"
     cluster.shell(unit, f"{script}; {holder}")
@@ -39,8 +49,9 @@ def running(cluster: Cluster, unit: str, start=None):
         if start:
             start()
         else:
-            cluster.shell(unit, f"systemd-run etcd-admin defrag {unit.replace('/', '-')}")
-        eventually(lambda: cluster.shell(unit, _IS_COPYING), timeout=300)
+            member = unit.replace("/", "-")
+            cluster.shell(unit, f"systemd-run --unit={service} etcd-admin defrag {member}")
+        eventually(is_copying, timeout=300)
         yield
     finally:
         cluster.shell(unit, "systemctl stop hold-snapshot", ok=False)  # gone after a reboot
