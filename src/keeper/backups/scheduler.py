@@ -477,7 +477,12 @@ class StatusWriter:
         self._file = keeper_status.FILE.at(path)
         self._written_at = 0.0
         self._written: Status | None = None  # without the fields that change on every poll
-        self._problems = False, self._file.read().local_stuck, False
+        self._problems: tuple[bool, bool, bool] | None = None
+        # The unit's status may show a problem of the previous keeper that this one never sees.
+        before = self._file.read()
+        archive = archiver_status.FILE.beside(path).read().problem_message(before.at)
+        if not (before.problem_message(before.at, archive) or before.vanished):
+            self._problems = False, before.local_stuck, False
 
     def write(self, status: Status, archive_problem: str) -> bool:
         """Write the status if needed. Return whether a problem has appeared or cleared."""

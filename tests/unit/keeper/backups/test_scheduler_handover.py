@@ -112,6 +112,17 @@ def test_status_is_written_before_hook_is_triggered(unit):
     assert [bool(each) for each in messages] == [True, False]
 
 
+def test_restarted_keeper_triggers_a_hook_only_if_the_last_one_had_a_problem(unit):
+    unit.etcd.held = False
+    memory_store.add(unit.store, 1, 10)
+    unit.advance(1)
+    memory_store.add(unit.store, 0, 100)
+    for _ in range(2):
+        unit.start()
+        unit.advance(120)
+        assert [bool(each.problem_message(each.at)) for each in unit.hooks] == [True, False]
+
+
 def test_health_shows_what_another_unit_has_just_stored(unit, monkeypatch):
     monkeypatch.setattr(keeper_files, "FOLDERS", unit.folder / "folders")
     unit.reconfigure(archive_interval=10.0)
