@@ -162,6 +162,8 @@ def restart(timeout: float) -> None:
         errors.ToolError: etcd did not restart.
     """
     try:
+        # Otherwise recent restarts could reach the unit's start limit, and leave etcd stopped.
+        processes.check_output(["systemctl", "reset-failed", service.UNIT], timeout)
         processes.check_output(["systemctl", "try-restart", service.UNIT], timeout)
     except errors.ToolError as error:
         message = "etcd did not restart. See `journalctl -u etcd`"

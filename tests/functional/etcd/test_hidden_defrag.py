@@ -60,8 +60,9 @@ class Site:
         self.node.member = temporary.TemporaryMember(self.node.config, process, self.node.log)
 
     def run_tool(self, arguments, _timeout):
-        assert arguments == ["systemctl", "try-restart", service.UNIT]
-        self.restart()
+        if arguments != ["systemctl", "reset-failed", service.UNIT]:
+            assert arguments == ["systemctl", "try-restart", service.UNIT]
+            self.restart()
 
     def enable_auth(self):
         for command in ("user add root:x", "user grant-role root root", "auth enable"):
