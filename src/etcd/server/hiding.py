@@ -162,7 +162,7 @@ def restart(timeout: float) -> None:
         errors.ToolError: etcd did not restart.
     """
     try:
-        # Otherwise recent restarts could reach the unit's start limit, and leave etcd stopped.
+        # Reset systemd's count of recent starts. At its limit, a restart would only stop etcd.
         processes.check_output(["systemctl", "reset-failed", service.UNIT], timeout)
         processes.check_output(["systemctl", "try-restart", service.UNIT], timeout)
     except errors.ToolError as error:

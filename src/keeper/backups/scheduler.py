@@ -477,8 +477,9 @@ class StatusWriter:
         self._file = keeper_status.FILE.at(path)
         self._written_at = 0.0
         self._written: Status | None = None  # without the fields that change on every poll
+        # None makes the first `write` report a change. That is needed if the previous keeper had a
+        # problem: it may be over by now, but the unit's status shows it until a hook runs.
         self._problems: tuple[bool, bool, bool] | None = None
-        # The unit's status may show a problem of the previous keeper that this one never sees.
         before = self._file.read()
         archive = archiver_status.FILE.beside(path).read().problem_message(before.at)
         if not (before.problem_message(before.at, archive) or before.vanished):

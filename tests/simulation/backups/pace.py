@@ -301,9 +301,9 @@ class Pace:
         owner = records.read_owner(world, world.buckets["primary"])
         earlier = owner.earlier if owner else ()
         week_ends = any(shown < each.replaced_at + WEEK <= world.now for each in earlier)
-        surprised = week_ends or 0 < shown < world.now - DAY
+        expires_late = week_ends or 0 < shown < world.now - DAY
         for request, suffix in (("copy backup", ".db"), ("copy segment", ".seg")):
-            kept = surprised + sum(each.endswith(suffix) for each in new)
+            kept = expires_late + sum(each.endswith(suffix) for each in new)
             require(requests[request] <= kept, "a round deletes what it has copied", requests)
         require(requests["copy listing"] == 1 + requests["copy backup"], "copies are listed again")
         listings = requests["archive listing"], requests["copy archive listing"]
