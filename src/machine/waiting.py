@@ -1,4 +1,4 @@
-"""Polling with a timeout, time limits, and the back-off between failed attempts."""
+"""Polling with a timeout, time limits, and the pauses between repeated attempts."""
 
 from __future__ import annotations
 
@@ -78,3 +78,18 @@ class Backoff:
     def reset(self) -> None:
         """Start again from the first delay."""
         self._failures = 0
+
+
+class Pacer:
+    """Limits work that is slow in every round to half of the time.
+
+    One slow round, as when a remote hangs, causes no rest, because that would double the delay.
+    """
+
+    def __init__(self) -> None:
+        self._previous = 0.0
+
+    def rest_after(self, seconds: float) -> float:
+        """Count a round that took `seconds`, and return the seconds to rest."""
+        rest, self._previous = min(seconds, self._previous), seconds
+        return rest

@@ -87,11 +87,10 @@ def start_round(rounds: Rounds, job: CopyJob, now: float) -> Rounds | None:
     return Rounds(trigger, 0.0, rounds.listed_until if listed else 0.0, rounds.failures)
 
 
-def pause_after(job: CopyJob, seconds: float) -> float:
-    """Return the time between a round that took `seconds` and left nothing, and the next."""
-    if job.config.export_fingerprint and job.elected:
-        # A standby may follow the copy. Spend at most half of the time on keeping up.
-        return min(LIST_INTERVAL, max(job.config.archive_interval, seconds))
+def pause_after(job: CopyJob, rest: float) -> float:
+    """Return the time between a round that left nothing, and the next. `rest` is a `Pacer`'s."""
+    if job.config.export_fingerprint and job.elected:  # A standby may follow the copy.
+        return min(LIST_INTERVAL, max(job.config.archive_interval, rest))
     return LIST_INTERVAL
 
 

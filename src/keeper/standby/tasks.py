@@ -24,7 +24,7 @@ from backup.standby import status as statuses
 from backup.standby.follower import Follower
 from backup.standby.survey import PrimarySurvey
 from backup.standby.tracker import SegmentTracker
-from machine.waiting import Backoff
+from machine.waiting import Backoff, Pacer
 
 _IDLE = 5.0  # seconds between checks while there is nothing to do
 _LIST_INTERVAL = 60.0  # seconds between listings of the backups
@@ -53,6 +53,7 @@ class StandbyTasks:
         self._tracker = SegmentTracker()
         self._listed_at = self._retry_at = -math.inf
         self._backoff = Backoff(*_RETRY)
+        self._pacer = Pacer()  # A long archive takes long to list.
         self._damaged: set[str] = set()
         self._shortfall = ""
         self._reported: object = None
@@ -67,6 +68,7 @@ class StandbyTasks:
         # A shortfall usually ends with a new backup, so look for one more often then.
         period = _LIST_INTERVAL if self.status.backup and not self._shortfall else _IDLE
         in_full = began - self._listed_at >= period
+        pause = min(follower.primary.interval / 2, _LIST_INTERVAL)
         if self._shortfall or self.status.remote_error:
             self._tracker.doubt()
         try:
@@ -78,14 +80,11 @@ class StandbyTasks:
         except _ERRORS as error:
             self._listed_at = -math.inf
             self._update(remote_error=str(error))
-        else:
-            self._listed_at = began if in_full else self._listed_at
-            self._report(inputs, follower, survey, earlier)
-        # A long archive takes long to list. Spend at most half of the time on that, but do not
-        # add to the lag after the one slower poll of each minute.
+            return pause
+        self._listed_at = began if in_full else self._listed_at
+        self._report(inputs, follower, survey, earlier)
         taken = time.monotonic() - began
-        rest = 0.1 if self._listed_at == began and taken < (period - _IDLE) / 2 else taken
-        return max(min(follower.primary.interval / 2, _LIST_INTERVAL) - taken, rest)
+        return max(pause - taken, self._pacer.rest_after(taken))
 
     def _report(
         self,

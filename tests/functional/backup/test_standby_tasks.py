@@ -6,6 +6,7 @@ import os
 import pathlib
 import socket
 import time
+import types
 
 import archive_site
 import pytest
@@ -106,6 +107,23 @@ def test_standby_rebuilds_every_archived_write_without_writing(site, standby):
     standby.follower.mirror.build(site.folder / "built.db")
     assert snapshot.verify(site.folder / "built.db").revision == last
     assert {path: path.stat().st_mtime_ns for path in stored(site, "*")} == before
+
+
+@pytest.mark.parametrize(("hangs", "fails"), [(1, False), (3, True)])
+def test_polling_resumes_at_once_after_the_remote_hung(site, standby, monkeypatch, hangs, fails):
+    site.back_up()
+    clock = types.SimpleNamespace(now=0.0, time=time.time, monotonic=lambda: clock.now)
+    monkeypatch.setattr(tasks, "time", clock)
+    monkeypatch.setattr(tasks, "_LIST_INTERVAL", 60.0)
+    usual = standby.tasks.follow_archive(standby.inputs)
+
+    def hang(*_):
+        clock.now += 90
+        if fails:
+            raise TimeoutError
+
+    monkeypatch.setattr(followers.Follower, "fetch_changes", hang)
+    assert max(standby.tasks.follow_archive(standby.inputs) for _ in range(hangs)) <= usual == 0.5
 
 
 @pytest.mark.parametrize("spoil", [pathlib.Path.unlink, damage], ids=["missing", "damaged"])

@@ -52,3 +52,8 @@ def test_backoff_doubles_up_to_its_maximum_until_reset():
 
 def test_backoff_survives_years_of_failures():
     assert waiting.Backoff(1, 30).delay_after(10**7) == 30
+
+
+def test_pacer_rests_only_while_rounds_stay_slow():
+    pacer = waiting.Pacer()
+    assert [pacer.rest_after(seconds) for seconds in (1, 90, 1, 40, 50)] == [0, 1, 1, 1, 40]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import time
+import types
 from typing import TYPE_CHECKING
 
 import pytest
@@ -33,9 +34,22 @@ def copied(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> Copied:
     return Copied(tmp_path, monkeypatch)
 
 
-def test_damaged_backup_blocks_no_other_copy(
-    copied,
-):
+def test_one_slow_round_does_not_delay_the_next_for_a_standby(copied):
+    memory_store.add(copied.first, 0, 10)
+
+    def pause_after(seconds: float) -> float:
+        readings = iter([0.0])
+        copied.copying._clock = types.SimpleNamespace(
+            time=lambda: now + next(readings, seconds), monotonic=time.monotonic
+        )
+        assert not copied.round(archive_interval=10.0, export_fingerprint="export")["copy_error"]
+        return copied.copying._rounds.next_at - now - seconds
+
+    now = round(time.time())
+    assert [pause_after(seconds) for seconds in (1, 300, 1, 40, 40)] == [10, 10, 10, 10, 40]
+
+
+def test_damaged_backup_blocks_no_other_copy(copied):
     _, damaged, _ = (memory_store.add(copied.first, 3 - n, 10 * n) for n in (1, 2, 3))
     copied.first.child("here/snapshots").put_bytes(damaged.file, b"SNAPSHOT")
     change = record(copied.first, 31, 0)
