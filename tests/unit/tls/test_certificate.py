@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import datetime
 import functools
+import ssl
 import subprocess
 from unittest import mock
 
@@ -154,6 +155,16 @@ def test_check_pair_names_the_mismatch(changed, message):
         arguments[name] = value() if callable(value) else value
     with pytest.raises(certificate.CertificateError, match=message):
         certificate.check_pair(**arguments)
+
+
+@pytest.mark.parametrize("find", [bytes.index, bytes.rindex], ids=["issuer", "subject"])
+def test_ca_with_an_unreadable_name_is_rejected(find):
+    ca = CA.create("damaged")
+    der = bytearray(ssl.PEM_cert_to_DER_cert(ca.cert.decode()))
+    der[find(bytes(der), b"damaged")] = 0xFF
+    damaged = ssl.DER_cert_to_PEM_cert(der).encode()
+    with pytest.raises(certificate.CertificateError, match="the CA certificate cannot be read"):
+        certificate.parse(ca.sign("etcd-0", []).cert, damaged)
 
 
 def test_client_certificate_cannot_serve():
