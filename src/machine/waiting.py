@@ -80,7 +80,7 @@ class Backoff:
         self._failures = 0
 
 
-class Pacer:
+class DutyCycle:
     """Limits work that is slow in every round to half of the time.
 
     One slow round, as when a remote hangs, causes no rest, because that would double the delay.

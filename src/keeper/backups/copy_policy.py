@@ -88,7 +88,7 @@ def start_round(rounds: Rounds, job: CopyJob, now: float) -> Rounds | None:
 
 
 def pause_after(job: CopyJob, rest: float) -> float:
-    """Return the time between a round that left nothing, and the next. `rest` is a `Pacer`'s."""
+    """Return the pause after a round that left nothing. `rest` comes from a `DutyCycle`."""
     if job.config.export_fingerprint and job.elected:  # A standby may follow the copy.
         return min(LIST_INTERVAL, max(job.config.archive_interval, rest))
     return LIST_INTERVAL

@@ -38,7 +38,7 @@ from keeper.backups.retention import UnreadableManifests
 from keeper.backups.status import CopyStatus
 from keeper.host import REAL, KeeperHost, StoreAccess
 from machine import files
-from machine.waiting import Pacer
+from machine.waiting import DutyCycle
 from values import juju_run
 
 log = logging.getLogger("etcd-keeper")
@@ -69,7 +69,7 @@ class Replicator:
         self._unread = UnreadableManifests()
         self._awaited = ""  # the result of `_unread.blocking_id` for the last listing
         self._rounds = Rounds()
-        self._pacer = Pacer()
+        self._duty = DutyCycle()
         self._token: str | None = None  # of this unit's data when the running round was started
         self._damaged: dict[str, tuple[float, str]] = {}  # see `copy_policy.select_damaged`
         self._status = CopyStatus()
@@ -107,7 +107,7 @@ class Replicator:
             self._fail(job, str(error))
             return
         now = self._clock.time()
-        rest = self._pacer.rest_after(now - began)
+        rest = self._duty.rest_after(now - began)
         pause = 0.0 if end.more else copy_policy.pause_after(job, rest)
         self._status = end.status
         self._rounds = Rounds(self._rounds.trigger, now + pause, listed_until)

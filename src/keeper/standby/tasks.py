@@ -24,7 +24,7 @@ from backup.standby import status as statuses
 from backup.standby.follower import Follower
 from backup.standby.survey import PrimarySurvey
 from backup.standby.tracker import SegmentTracker
-from machine.waiting import Backoff, Pacer
+from machine.waiting import Backoff, DutyCycle
 
 _IDLE = 5.0  # seconds between checks while there is nothing to do
 _LIST_INTERVAL = 60.0  # seconds between listings of the backups
@@ -53,7 +53,7 @@ class StandbyTasks:
         self._tracker = SegmentTracker()
         self._listed_at = self._retry_at = -math.inf
         self._backoff = Backoff(*_RETRY)
-        self._pacer = Pacer()  # A long archive takes long to list.
+        self._duty = DutyCycle()  # A long archive takes long to list.
         self._damaged: set[str] = set()
         self._shortfall = ""
         self._reported: object = None
@@ -84,7 +84,7 @@ class StandbyTasks:
         self._listed_at = began if in_full else self._listed_at
         self._report(inputs, follower, survey, earlier)
         taken = time.monotonic() - began
-        return max(pause - taken, self._pacer.rest_after(taken))
+        return max(pause - taken, self._duty.rest_after(taken))
 
     def _report(
         self,

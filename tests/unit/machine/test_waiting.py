@@ -54,6 +54,6 @@ def test_backoff_survives_years_of_failures():
     assert waiting.Backoff(1, 30).delay_after(10**7) == 30
 
 
-def test_pacer_rests_only_while_rounds_stay_slow():
-    pacer = waiting.Pacer()
-    assert [pacer.rest_after(seconds) for seconds in (1, 90, 1, 40, 50)] == [0, 1, 1, 1, 40]
+def test_duty_cycle_rests_only_while_rounds_stay_slow():
+    duty = waiting.DutyCycle()
+    assert [duty.rest_after(seconds) for seconds in (1, 90, 1, 40, 50)] == [0, 1, 1, 1, 40]
