@@ -347,7 +347,8 @@ def load_all(pem: bytes, what: str) -> list[x509.Certificate]:
 
     with parse_errors(what):
         found = [x509.load_pem_x509_certificate(block) for block in split(pem)]
-        for each in found:  # Callers build chains from these fields outside `parse_errors`.
+        # Fields are parsed on access. Fail here, because chains are built outside `parse_errors`.
+        for each in found:
             _ = each.subject, each.issuer, each.not_valid_before_utc, each.not_valid_after_utc
     if not found:
         raise CertificateError(f"{what} is not a PEM certificate")

@@ -88,7 +88,10 @@ def start_round(rounds: Rounds, job: CopyJob, now: float) -> Rounds | None:
 
 
 def pause_after(job: CopyJob, rest: float) -> float:
-    """Return the pause after a round that left nothing. `rest` comes from a `DutyCycle`."""
+    """Return the seconds between a round that left nothing to copy, and the next.
+
+    `rest` is the pause that keeps slow rounds to half of the time (`machine.waiting.DutyCycle`).
+    """
     if job.config.export_fingerprint and job.elected:  # A standby may follow the copy.
         return min(LIST_INTERVAL, max(job.config.archive_interval, rest))
     return LIST_INTERVAL

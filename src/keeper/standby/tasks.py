@@ -53,7 +53,7 @@ class StandbyTasks:
         self._tracker = SegmentTracker()
         self._listed_at = self._retry_at = -math.inf
         self._backoff = Backoff(*_RETRY)
-        self._duty = DutyCycle()  # A long archive takes long to list.
+        self._duty = DutyCycle()  # A large archive can make every poll slow.
         self._damaged: set[str] = set()
         self._shortfall = ""
         self._reported: object = None
