@@ -79,13 +79,15 @@ def test_archiver_gives_way_to_its_successor_without_a_gap(pair, cause):
     pair.expire_lease()
     pair.write_and_await_archive()
     pair.second.until(lambda _: write(pair.leader) and archives(pair.second))
-    wait_until(lambda: not archives(pair.first))
-    pair.write_and_await_archive()
-    found = {r for each in pair.archive.list_segments() for r in range(each.first, each.last + 1)}
-    assert found == set(range(min(found), max(found) + 1))
-    if cause == "scheduler is busy":
-        assert pair.first.step().role == "candidate"
-        assert "exited" not in (pair.first.folder / "archive.json").read_text()
+    with pair.second.keeper._election.keep_alive():  # Its scheduler takes no more steps.
+        wait_until(lambda: not archives(pair.first))
+        pair.write_and_await_archive()
+        segments = pair.archive.list_segments()
+        found = {r for each in segments for r in range(each.first, each.last + 1)}
+        assert found == set(range(min(found), max(found) + 1))
+        if cause == "scheduler is busy":
+            assert pair.first.step().role == "candidate"
+            assert "exited" not in (pair.first.folder / "archive.json").read_text()
 
 
 def test_unit_that_cannot_reach_the_remote_displaces_no_archiver(pair):

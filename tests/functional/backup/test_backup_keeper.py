@@ -131,13 +131,16 @@ def test_backup_to_broken_remote_is_retried_and_triggers_hook(unit, etcd, tmp_pa
     (tmp_path / "disk").rename(tmp_path / "away")
     (tmp_path / "disk").write_text("in the way")
     write(etcd, "while broken")
-    failed = unit.until(lambda s: s.failures >= 3)
+    failed = unit.until(lambda s: s.failures >= 3 and s.vanished)
     assert failed.error and "Backups are failing" in failed.problem_message(time.time())
-    assert unit.triggered == 1
+    hooks = unit.triggered
+    assert hooks in (1, 2), "the failure and the loss may be noticed together"
+    unit.until(lambda s: s.failures > failed.failures)
+    assert unit.triggered == hooks
     (tmp_path / "disk").unlink()
     (tmp_path / "away").rename(tmp_path / "disk")
-    healthy = unit.until(lambda s: not s.failures and s.newest != first.newest)
-    assert healthy.error == "" and healthy.verification_error == "" and unit.triggered == 2
+    healthy = unit.until(lambda s: not (s.failures or s.vanished) and s.newest != first.newest)
+    assert healthy.error == "" and healthy.verification_error == "" and unit.triggered > hooks
 
 
 def test_failed_verification_is_reported(unit, monkeypatch):
