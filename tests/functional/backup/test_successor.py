@@ -69,5 +69,5 @@ def test_standby_of_the_stopped_successor_is_checked_too(local):
     Documents(local, "any/cluster/name", Keys().rotated(1.0)).write_promotion(order)
     third = Catalog(local, "third")
     third.write_owner(Claimant("third", "prod", "uuid-3").to_owner(8))
-    third.write_heartbeat(Heartbeat(time.time() + 1000, 120.0))
+    third.write_heartbeat(Heartbeat(time.time(), 600.0))
     assert (check(local, later=1000), check(local, later=2000)) == ("refused", "stopped")
