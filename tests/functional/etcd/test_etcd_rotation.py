@@ -47,14 +47,20 @@ TLS_ERRORS = ("x509:", "bad certificate", "unknown certificate authority")
 class Juju:
     """A fake peer relation that holds only the CAs."""
 
+    name = "etcd/0"
+
     def __init__(self) -> None:
         self.own = ClusterCAs.create("etcd")
 
     def __getattr__(self, name: str) -> Any:
         """Return a method that discards writes, and reads an empty databag."""
         values: dict[str, Any] = {
-            "chains": {}, "revoked": "", "generation": RECORD, "overlap": rotation_record.Overlap()
-        }  # fmt: skip
+            "chains": {},
+            "external_cas": {},
+            "revoked": "",
+            "generation": RECORD,
+            "overlap": rotation_record.Overlap(),
+        }
         return lambda *_: values.get(name)
 
     def authorities(self) -> ClusterCAs:
