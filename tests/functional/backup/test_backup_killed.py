@@ -116,13 +116,9 @@ def test_killed_keeper_leaves_nothing_behind(request, etcd, tmp_path, monkeypatc
             client.put(f"/large/{number}", os.urandom(1 << 20))
         if moment == "deletefile":
             cluster = worker.cluster_from_config(settings)
-            create.create_backup(
-                cluster.client(),
-                cluster,
-                stored(settings),
-                tmp_path,
-                create.Origin("etcd/0", tmp_path),
-            )
+            origin = create.Origin("etcd/0", tmp_path)
+            with cluster.client() as member:
+                create.create_backup(member, cluster, stored(settings), tmp_path, origin)
             client.put("/more", "x")
             settings = replace(settings, interval=1.0)
             keeper_config.write(tmp_path / "keeper.json", settings)
