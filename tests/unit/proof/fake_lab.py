@@ -99,6 +99,8 @@ class Cluster:
             return json.dumps({"header": {"revision": 7}, "kvs": [{}]})
         if command.startswith("cat /var/lib/etcd-keeper/"):
             return json.dumps({"stored": 100, "newest": "now-g2-r7", "newest_revision": 7})
+        if command == "cat /etc/etcd/keeper.json":
+            return json.dumps({"auth_recorded": True})
         if "authorityKeyIdentifier" in command:
             return self.signer
         return command.partition(" && echo ")[2]
