@@ -30,10 +30,10 @@ def auth_survives(lab: labs.Lab) -> None:
     _action(lab, "create-backup")
     _action(lab, "verify-backup", "backup-id=latest")
     _etcdctl(lab, "user add root:secret", "user grant-role root root", "auth enable")
-    inputs = "cat /etc/etcd/keeper.json"
+    read_inputs = "cat /etc/etcd/keeper.json"
     lab.expect(
         "the leader does not record that authentication is enabled",
-        lambda: json.loads(lab.cluster.shell(lab.cluster.leader(), inputs))["auth_recorded"],
+        lambda: json.loads(lab.cluster.shell(lab.cluster.leader(), read_inputs))["auth_recorded"],
         120,
     )
     lab.pass_time(10)  # Juju commits the record when the hook ends.
