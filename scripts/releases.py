@@ -39,6 +39,8 @@ ROOT = pathlib.Path(__file__).resolve().parent.parent
 PINS = ROOT / "requirements" / "etcd"
 BUNDLED = ("3.5", "3.6")
 """The minor versions in the charm. New clusters run the last; upgrades pass through the others."""
+GO = "1.27.5"
+"""The release of Go that `pin` chooses. Its minor version also selects Go's TLS defaults."""
 COPY_CACHE = ".cache/etcd-charm"
 """The user's cache of builds, relative to the home directory."""
 MODULES = {
@@ -76,24 +78,22 @@ def toolchain(pins: pathlib.Path, cache: pathlib.Path) -> Toolchain:
 
 
 def pin(version: str, cache: pathlib.Path) -> None:
-    """Pin a release, its modules and the toolchain that it names. A failure changes no pin."""
+    """Pin a release, its modules and the toolchain `GO`. A failure changes no pin."""
     if not re.fullmatch(r"3\.\d+\.\d+", version):
         raise BuildError(f"{version!r} is not an etcd release such as 3.6.18.")
-    upstream = _read_from_proxy(f"v{version}.mod", cache)
-    directives = dict(re.findall(r"^(go|toolchain) (\S+)", upstream, re.MULTILINE))
-    compiler = directives.get("toolchain", f"go{directives['go']}")
+    _read_from_proxy(f"v{version}.mod", cache)  # Fail at once if there is no such release.
     with tempfile.TemporaryDirectory() as name:
         module = pathlib.Path(name)
         # A toolchain that is already pinned verifies the new one in Go's checksum database.
         current = toolchain(PINS / BUNDLED[0], cache)
         with (module / "toolchain.sum").open("w") as sums:
             for host in go_toolchain.ARCHITECTURES.values():
-                wanted = f"{go_toolchain.MODULE}@v0.0.1-{compiler}.linux-{host}"
+                wanted = f"{go_toolchain.MODULE}@v0.0.1-go{GO}.linux-{host}"
                 found = json.loads(current.run(["mod", "download", "-json", wanted], module))
                 print(found["Path"], found["Version"], found["Sum"], file=sums)
         # `go install` would reject etcd's modules, because they have `replace` directives. So
         # they are built as the dependencies of an otherwise empty module.
-        (module / "go.mod").write_text(f"module releases\n\ngo {directives['go']}\n")
+        (module / "go.mod").write_text(f"module releases\n\ngo {GO.rpartition('.')[0]}.0\n")
         programs = [f"{path}@v{version}" for path in MODULES.values()]
         toolchain(module, cache).run(["get", *programs], module)
         target = PINS / version.rpartition(".")[0]
