@@ -29,8 +29,8 @@ parts:
       cp --archive "$CRAFT_PROJECT_DIR"/{LICENSE,icon.svg,lib,pyproject.toml,requirements,scripts,src,uv.lock} "$CRAFT_PART_SRC"
     override-build: |
       # Install the Python packages. The exported list has their hashes, which pip verifies.
-      python3 -m pip install --quiet --upgrade --target tools uv==0.14.0
-      tools/bin/uv export --quiet --frozen --no-dev --no-emit-workspace --output-file requirements.txt
+      python3 -m pip install --quiet --upgrade --target tools uv==0.14.1
+      tools/bin/uv export --quiet --frozen --no-dev --no-emit-project --output-file requirements.txt
       craftctl default
 
       # A unit runs the charm with its system's Python, wherever the build's Python is installed.

@@ -1,6 +1,6 @@
 """The demo: deploy three units of etcd on this machine, and use them step by step.
 
-This starts before .venv exists, so it imports only the standard library.
+This starts before .venv has any packages, so it imports only the standard library.
 """
 
 from __future__ import annotations

@@ -33,23 +33,8 @@ class Base(NamedTuple):
 BASES = {"24.04": Base("3.12", (2, 39)), "26.04": Base("3.14", (2, 43))}
 _PYTHON = BASES["24.04"].python
 _PREFIX = "/usr/local/lib/base-python"
-_REVISION = 2
+_REVISION = 3
 """Raise this when the image's content changes, so that a cached image is not used."""
-_ADD_MEMFD = """\
-import os
-
-def memfd_create(name, flags=1):
-    import ctypes
-
-    descriptor = ctypes.CDLL(None, use_errno=True).memfd_create(os.fsencode(name), flags)
-    if descriptor < 0:
-        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
-    return descriptor
-
-if not hasattr(os, "memfd_create"):
-    os.memfd_create, os.MFD_CLOEXEC = memfd_create, 1
-"""
-"""Ubuntu's Python has `os.memfd_create`. conda-forge's is built for a C library that lacks it."""
 
 
 def ensure() -> image_recipe.Recipe:
@@ -88,7 +73,6 @@ def _build(source: pathlib.Path, target: pathlib.Path) -> None:
     (root / "usr/local/bin/python3").symlink_to(f"{_PREFIX}/bin/python{_PYTHON}")
     # A charm's virtual environment expects the standard library where Ubuntu has it.
     (root / f"usr/lib/python{_PYTHON}").symlink_to(f"{_PREFIX}/lib/python{_PYTHON}")
-    pathlib.Path(f"{root}{_PREFIX}/lib/python{_PYTHON}/sitecustomize.py").write_text(_ADD_MEMFD)
 
 
 if __name__ == "__main__":

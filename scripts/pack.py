@@ -32,7 +32,7 @@ import yaml
 
 from minijuju.machines import build_root, image, image_recipe, system
 
-CHARMCRAFT = "charmcraft==4.5.0"
+CHARMCRAFT = "charmcraft==4.6.0"
 INPUTS = (
     "LICENSE",
     "actions.yaml",

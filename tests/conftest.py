@@ -7,7 +7,6 @@ to try random examples.
 
 from __future__ import annotations
 
-import gc
 import os
 import secrets
 
@@ -33,11 +32,6 @@ hypothesis.settings.load_profile("shared")
 
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line("markers", "needs(*what): see tests/support/needs.py")
-
-
-def pytest_collection_finish() -> None:
-    """Keep the garbage collector from scanning all collected tests again and again."""
-    gc.freeze()
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:

@@ -40,6 +40,7 @@ from etcd.client.api import Client
 from etcd.faults import consistency, copy_hashes
 from etcd.faults.consistency import MemberVerdict
 from machine import processes
+from machine.memory_file import memory_file
 from tls import pem_files
 
 _SNAPSHOT_TIMEOUT = 3600.0  # seconds for the whole stream
@@ -273,12 +274,10 @@ def _run(
     The child and its descendants are killed after `seconds`, when `cancelled` is set, or when
     `check` raises.
     """
-    with open(os.memfd_create("work"), "w+b") as request:
-        pickle.dump(work, request)
-        request.seek(0)
+    with memory_file("work", pickle.dumps(work)) as request:
         process = processes.start(
             processes.python("backup.worker"),
-            stdin=request.fileno(),
+            stdin=request,
             stdout=processes.PIPE,
             stderr=None,
             environment=processes.MALLOC_SETTINGS,

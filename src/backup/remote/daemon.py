@@ -23,6 +23,7 @@ from backup.remote.process import Process
 from backup.remote.settings import RemoteSettings
 from etcd.server import temporary
 from machine import files, processes, waiting
+from machine.memory_file import memory_file
 from tls.ca import CA
 
 log = logging.getLogger(__name__)
@@ -51,9 +52,9 @@ class Daemon(Process):
         pair = signer.sign("rclone", [_LOOPBACK])
         with (
             files.open_directory(folder) as source,
-            remote_process.memory_file("ca", signer.ca) as ca,
-            remote_process.memory_file("cert", pair.cert) as cert,
-            remote_process.memory_file("key", pair.key) as key,
+            memory_file("ca", signer.ca) as ca,
+            memory_file("cert", pair.cert) as cert,
+            memory_file("key", pair.key) as key,
         ):
             os.fchmod(source, 0o755)
             self._source = remote_process.fd_path(source)

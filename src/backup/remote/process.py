@@ -21,6 +21,7 @@ from backup.remote.config_text import Sections
 from backup.remote.error_map import RemoteError
 from backup.remote.settings import RemoteSettings
 from machine import processes
+from machine.memory_file import memory_file
 
 REQUEST_TIMEOUT = 90.0  # seconds for a request of at most a few kilobytes
 STALL_TIMEOUT = 300.0  # seconds without progress after which a transfer is aborted
@@ -379,18 +380,6 @@ def _environment(settings: RemoteSettings) -> dict[str, str]:
     if names.isdisjoint(("chunk_size", "upload_concurrency")):
         environment.update(_SMALL_BUFFERS)
     return environment
-
-
-@contextlib.contextmanager
-def memory_file(name: str, content: bytes) -> Generator[int]:
-    """Yield the descriptor of an in-memory file, which exists only while a process has it open."""
-    descriptor = os.memfd_create(name, os.MFD_CLOEXEC)
-    try:
-        with os.fdopen(os.dup(descriptor), "wb") as file:
-            file.write(content)
-        yield descriptor
-    finally:
-        os.close(descriptor)
 
 
 def with_defaults(sections: Sections, variables: tuple[tuple[str, str], ...] = ()) -> Sections:

@@ -26,8 +26,7 @@ TAG = "dist-check"
 FOLDER = dist.ROOT / "build" / "dist-check"
 IMPORTS = (
     "import charm, keeper.service, commands.etcd_admin, ssl, _cffi_backend, cryptography.x509, "
-    "google_crc32c.cext, google._upb._message, grpc, markupsafe._speedups, msgspec, yaml._yaml; "
-    "import os; os.fstat(os.memfd_create('test', os.MFD_CLOEXEC))"
+    "google_crc32c.cext, google._upb._message, grpc, markupsafe._speedups, msgspec, yaml._yaml"
 )
 
 

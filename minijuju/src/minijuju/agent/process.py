@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import ctypes
 import os
 import pathlib
 import selectors
@@ -18,12 +19,25 @@ GRACE_SECONDS = 0.1
 """Seconds to keep reading output after a script exits, while its children hold the pipes open."""
 
 
+def open_pidfd(pid: int) -> int:
+    """Return a file descriptor that becomes readable when a process exits.
+
+    Raises:
+        ProcessLookupError: there is no such process.
+    """
+    # Call the C library, because not every build of Python has `os.pidfd_open`.
+    descriptor = ctypes.CDLL(None, use_errno=True).pidfd_open(pid, 0)
+    if descriptor < 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    return descriptor
+
+
 class RunningScript:
     """A running script. `interrupt` can be called from any thread."""
 
     def __init__(self, process: subprocess.Popen[bytes], context_id: str) -> None:
         self.process, self.context_id = process, context_id
-        self._handle = os.pidfd_open(process.pid)
+        self._handle = open_pidfd(process.pid)
         self.timed_out = False
 
     def interrupt(self, number: int = signal.SIGKILL) -> None:

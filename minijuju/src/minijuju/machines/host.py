@@ -18,6 +18,7 @@ import traceback
 from typing import TYPE_CHECKING, Any, Protocol
 
 from minijuju.agent import agent, hookcontext, protocols, toolserver
+from minijuju.agent.process import open_pidfd
 from minijuju.machines import juju_files
 from minijuju.machines.container import network
 from minijuju.model import records
@@ -221,7 +222,7 @@ class Host:
             pid = self._machine.init_pid() if self._up and self._machine else None
             if pid is not None:
                 with contextlib.suppress(ProcessLookupError):
-                    handle = os.pidfd_open(pid)
+                    handle = open_pidfd(pid)
                     stack.callback(os.close, handle)
                     selector.register(handle, selectors.EVENT_READ)
             selector.select()

@@ -16,14 +16,10 @@ import hashlib
 import json
 import os
 import pathlib
+import tomllib
 from typing import Any
 
 from minijuju.machines import system
-
-try:
-    import tomllib
-except ModuleNotFoundError:  # Python 3.10
-    import tomli as tomllib  # pyright: ignore[reportMissingImports]
 
 SCHEMA = 4
 """Part of every recipe's digest. Increment it when the builder changes, to force a rebuild."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import fnmatch
 import functools
-import os
+import itertools
 import re
 from typing import TYPE_CHECKING
 
@@ -93,7 +93,8 @@ class Selection(msgspec.Struct, frozen=True, dict=True):
         """
         if not self.namespace:
             starts = [_WILDCARD.split(pattern)[0] for pattern in self.include]
-            shared = os.path.commonprefix(starts)  # noqa: RUF071 - keys are not paths
+            columns = zip(*starts, strict=False)
+            shared = bytes(c[0] for c in itertools.takewhile(lambda c: len(set(c)) == 1, columns))
             yield shared if shared and shared.startswith(self.prefix) else self.prefix
             return
         for directory in kubernetes.iter_resources(client, self.root, revision):

@@ -13,6 +13,7 @@ import tarfile
 from typing import TYPE_CHECKING, Any
 
 from minijuju.agent import actions
+from minijuju.agent.process import open_pidfd
 from minijuju.controller import deployment
 from minijuju.controller.api.base import ApiBase
 from minijuju.model import errors, records
@@ -336,7 +337,7 @@ def _extract(archive: tarfile.TarFile, destination: pathlib.Path) -> None:
 def _wait_or_terminate(process: subprocess.Popen[Any], caller: int) -> None:
     """Wait for a process to exit. Terminate it if the caller's connection closes first."""
     with contextlib.ExitStack() as stack:
-        handle = os.pidfd_open(process.pid)
+        handle = open_pidfd(process.pid)
         stack.callback(os.close, handle)
         selector = stack.enter_context(selectors.DefaultSelector())
         selector.register(handle, selectors.EVENT_READ)
