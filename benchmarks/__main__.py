@@ -3,8 +3,6 @@
 Without names, all benchmarks run. `page` only generates the performance page again.
 """
 
-from __future__ import annotations
-
 import argparse
 import dataclasses
 import importlib

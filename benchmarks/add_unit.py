@@ -1,7 +1,5 @@
 """The time until a new unit is a voter, compared with a learner that is added by hand."""
 
-from __future__ import annotations
-
 import os
 import time
 from typing import TYPE_CHECKING

@@ -4,8 +4,6 @@ Two clusters run side by side, one with the archive and one without. They are wr
 alternating rounds, because the host's speed varies more within a minute than the archive may cost.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import functools

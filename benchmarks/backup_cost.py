@@ -1,7 +1,5 @@
 """A backup compared with one taken by hand: time, memory and write latency."""
 
-from __future__ import annotations
-
 import collections
 import dataclasses
 import os

@@ -1,7 +1,5 @@
 """One hour on a medium cluster that nobody operates, watched by a real Prometheus."""
 
-from __future__ import annotations
-
 import json
 import pathlib
 import re

@@ -1,7 +1,5 @@
 """What etcd's own client sees during the charm's work on a busy cluster."""
 
-from __future__ import annotations
-
 import functools
 import time
 from typing import TYPE_CHECKING

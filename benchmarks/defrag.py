@@ -1,7 +1,5 @@
 """Automatic defragmentation of 2.1 GiB at 200 writes per second, as etcd's own client sees it."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from cluster_under_test import eventually

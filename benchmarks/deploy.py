@@ -1,7 +1,5 @@
 """The time from `juju deploy -n 3` to a healthy cluster, compared with a bootstrap by hand."""
 
-from __future__ import annotations
-
 import statistics
 import time
 from typing import TYPE_CHECKING

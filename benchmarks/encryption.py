@@ -1,7 +1,5 @@
 """An encrypted backup and restore, compared with the same in clear text."""
 
-from __future__ import annotations
-
 import secrets
 import statistics
 from typing import TYPE_CHECKING

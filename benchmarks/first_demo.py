@@ -4,8 +4,6 @@ The clone has its own caches and its own controller, so nothing else on this hos
 changed. The exception is the host's apt packages, which are already installed.
 """
 
-from __future__ import annotations
-
 import os
 import pathlib
 import subprocess

@@ -1,7 +1,5 @@
 """What every hook pays for: the charm's imports, and its calls of hook tools."""
 
-from __future__ import annotations
-
 import collections
 import re
 import statistics

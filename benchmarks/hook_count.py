@@ -1,7 +1,5 @@
 """The number of hooks that run in a deployment, in a restore, and while a cluster grows."""
 
-from __future__ import annotations
-
 import re
 import time
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """The share of the write throughput that idle keepers take."""
 
-from __future__ import annotations
-
 import statistics
 import time
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """The keeper's memory while it compares members that hold five million small keys."""
 
-from __future__ import annotations
-
 import json
 import pathlib
 import struct
@@ -92,7 +90,7 @@ def _generate_rows() -> Iterator[tuple[bytes, bytes]]:
     """Yield rows of the `key` bucket, as from transactions of 100 new keys each."""
     for revision in range(2, _KEYS // 100 + 2):
         # The fields of `KeyValue`: create_revision, mod_revision, version and value.
-        rest = b"".join(map(protowire.int_field, (2, 3, 4), (revision, revision, 1)))
+        rest = b"".join(map(protowire.int_field, (2, 3, 4), (revision, revision, 1), strict=False))
         rest += protowire.bytes_field(5, b"%016d" % revision)
         for number in range(100):
             key = protowire.bytes_field(1, b"/small/%08d" % (100 * revision + number))

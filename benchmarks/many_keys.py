@@ -1,14 +1,12 @@
 """Eight operations on data like a large Kubernetes cluster's, and on a tenth of that data."""
 
-from __future__ import annotations
-
 import collections
 import contextlib
 import functools
 import itertools
 import os
 import statistics
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from cluster_under_test import ETCDCTL, eventually
 
@@ -66,7 +64,6 @@ _GOALS = {
     figures.USAGE_SINCE: 2.0,
     figures.REVERT: 1.0,
 }
-_T = TypeVar("_T")
 _OPERATIONS = (
     *(figures.BACKUP, figures.VERIFICATION, figures.FILE_RESTORE),
     *(figures.ADD_UNIT, figures.USAGE, figures.USAGE_SINCE, figures.UNDELETE, figures.REVERT),
@@ -259,7 +256,7 @@ def _measure_verifications(shared: SharedCluster, runs: _Runs) -> None:
         _measure_verification(shared, runs, backup_id)
 
 
-def _under_load(shared: SharedCluster, work: Callable[[], _T]) -> tuple[_T, float]:
+def _under_load[T](shared: SharedCluster, work: Callable[[], T]) -> tuple[T, float]:
     """Return the result of `work`, and the p99 latency in milliseconds of writes meanwhile."""
     os.sync()
     endpoints = shared.cluster.endpoints()

@@ -1,7 +1,5 @@
 """A hook tool call and a machine start in minijuju, compared with a bare fork and a bare boot."""
 
-from __future__ import annotations
-
 import pathlib
 import secrets
 import statistics

@@ -1,7 +1,5 @@
 """Building a snapshot for a point in time: speed compared with etcdutl, and memory."""
 
-from __future__ import annotations
-
 import json
 import os
 import pathlib

@@ -1,7 +1,5 @@
 """The promotion of a standby, compared with a restore from a file and the replay alone."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import pathlib

@@ -11,8 +11,6 @@ wait, every unit must report that it still sees no quorum, which takes another r
 units then download the backup.
 """
 
-from __future__ import annotations
-
 import time
 from typing import TYPE_CHECKING
 

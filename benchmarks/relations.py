@@ -1,7 +1,5 @@
 """The time of the leader's hook, as the number of `etcd-client` relations grows."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import pathlib

@@ -5,8 +5,6 @@ The database is tiny, so that the snapshots do not hide the listings. The archiv
 have valid names and one byte of content, because nothing replays them.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import os

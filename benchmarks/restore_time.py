@@ -1,7 +1,5 @@
 """A restore from a file and from S3, compared with `etcdutl` by hand: total time and downtime."""
 
-from __future__ import annotations
-
 import dataclasses
 import json
 import os

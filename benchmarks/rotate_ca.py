@@ -1,7 +1,5 @@
 """What clients notice during certificate renewal and CA rotation."""
 
-from __future__ import annotations
-
 import pathlib
 import tempfile
 from typing import TYPE_CHECKING

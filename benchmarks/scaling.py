@@ -1,7 +1,5 @@
 """How the time and the charm's own memory grow from the smallest database size to the largest."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from benchmarks import add_unit, restore_time

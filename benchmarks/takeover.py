@@ -4,8 +4,6 @@ A takeover adds a few hooks to the work by hand, which is a verified snapshot an
 join. That cost is fixed, so it matters only for a small database.
 """
 
-from __future__ import annotations
-
 import os
 import pathlib
 import tempfile

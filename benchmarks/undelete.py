@@ -5,8 +5,6 @@ needs neither step while the cluster still has that revision. A revert of 1% of 
 compared with undeleting as many.
 """
 
-from __future__ import annotations
-
 import contextlib
 import importlib
 import os

@@ -1,7 +1,5 @@
 """The cost of an idle unit: one `update-status` hook, and the keeper's memory."""
 
-from __future__ import annotations
-
 import pathlib
 import statistics
 import tempfile

@@ -1,7 +1,5 @@
 """An etcd upgrade and downgrade under load, compared with the same steps by hand."""
 
-from __future__ import annotations
-
 import concurrent.futures
 import contextlib
 import os
@@ -108,7 +106,7 @@ def _failover_client(load: Load) -> Iterator[list[errors.EtcdError]]:
         while not done.wait(0.05):
             try:
                 client.put("failover", "written")
-            except errors.EtcdError as error:  # noqa: PERF203
+            except errors.EtcdError as error:
                 failures.append(error)
 
     with (

@@ -1,7 +1,5 @@
 """The longest time without a successful write, compared with a leader election of plain etcd."""
 
-from __future__ import annotations
-
 import pathlib
 import statistics
 import tempfile

@@ -3,8 +3,6 @@
 This starts before .venv has any packages, so it imports only the standard library.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import fcntl

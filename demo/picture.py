@@ -3,8 +3,6 @@
 Run it after `make demo` and before `make demo-down`. It changes no line of the output.
 """
 
-from __future__ import annotations
-
 import html
 import re
 import sys

@@ -1,7 +1,5 @@
 """Run the demo's commands, report their progress, and log them."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

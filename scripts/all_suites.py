@@ -5,8 +5,6 @@ build/test-all: `run.json` says what is being tested, and each suite has a journ
 file of tracebacks. Neither depends on the path of the checkout.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import dataclasses

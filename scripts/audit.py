@@ -7,8 +7,6 @@
 The workflow audit.yaml runs them. `make test` does not, so that no new release can fail it.
 """
 
-from __future__ import annotations
-
 import argparse
 import filecmp
 import pathlib

@@ -7,8 +7,6 @@ installs Ubuntu 24.04's version of Python from conda-forge in the copy.
 The script prints the value of MINIJUJU_SUITE that makes minijuju start machines from that image.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import pathlib
 import shutil

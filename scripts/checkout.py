@@ -1,7 +1,5 @@
 """Identify the source in a git checkout."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import pathlib

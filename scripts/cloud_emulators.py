@@ -1,7 +1,5 @@
 """Install Azurite and fake-gcs-server, the local stores of `make clouds`."""
 
-from __future__ import annotations
-
 import pathlib
 import shutil
 import subprocess

@@ -5,8 +5,6 @@ and an empty file for each resource. An empty `etcd` resource makes the charm ru
 On Debian, the charm is for Ubuntu 24.04; see base_image.py.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import pathlib

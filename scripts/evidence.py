@@ -1,7 +1,5 @@
 """The committed results of `make test-all`: a row for each suite that has finished."""
 
-from __future__ import annotations
-
 import collections
 import dataclasses
 import pathlib

@@ -4,8 +4,6 @@ Each `.pb.go` file embeds the compiled form of its `.proto` file, so `protoc` is
 The output is committed, so that the unit tests and the linters run without Go.
 """
 
-from __future__ import annotations
-
 import gzip
 import json
 import pathlib
@@ -51,7 +49,7 @@ def parse(kind: type[_M], data: bytes | memoryview) -> _M: ...
 def select_implementation() -> None: ...
 """
 
-Definition = dict[str, Any]
+type Definition = dict[str, Any]
 """A `DescriptorProto` or an `EnumDescriptorProto`. Only an enum has the key `value`."""
 
 

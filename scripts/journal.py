@@ -4,8 +4,6 @@ A journal is a file of JSON lines that is only appended to. Several processes ca
 a process that is killed loses at most one line.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import json

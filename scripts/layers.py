@@ -4,8 +4,6 @@ Imports that are needed only for type annotations count too, because a reader ha
 Also check that nothing imports a test file.
 """
 
-from __future__ import annotations
-
 import ast
 import pathlib
 import sys

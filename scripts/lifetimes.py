@@ -1,7 +1,5 @@
 """The rows of docs/reference/lifetimes.md, with every figure taken from the code."""
 
-from __future__ import annotations
-
 from limits import duration
 
 from backup.catalog import listing, signing

@@ -3,8 +3,6 @@
 `reference.py` renders them. If you rename or move a constant that is used here, update this file.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from backup import schedule, verify
@@ -41,7 +39,7 @@ from values.durations import DAY, HOUR
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-Rows = list[tuple[str, str]]
+type Rows = list[tuple[str, str]]
 
 GIB = 1 << 30
 EXAMPLE_SIZE = 8 * GIB

@@ -6,8 +6,6 @@ The image is a copy of the usual one, which already has 26.04's versions of rclo
 The script prints the value of MINIJUJU_SUITE that selects this image for machines and for packing.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import json
 import pathlib

@@ -10,8 +10,6 @@ copy of a charm without those endpoints. With this option, the input may also be
 file, in which case the script does not need root.
 """
 
-from __future__ import annotations
-
 import argparse
 import fcntl
 import hashlib

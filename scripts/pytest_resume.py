@@ -7,8 +7,6 @@ pytest's `--last-failed` and `--stepwise` cannot do this: they select single tes
 state only when pytest exits.
 """
 
-from __future__ import annotations
-
 import pathlib
 from collections.abc import Sequence
 from typing import Any

@@ -4,8 +4,6 @@ Each page begins with an introduction that is written by hand. This script repla
 after the line `MARKER`. It also copies the manual's runbooks into the charm.
 """
 
-from __future__ import annotations
-
 import collections
 import json
 import pathlib

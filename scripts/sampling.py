@@ -4,18 +4,14 @@
 same cases, and the next change tries other cases. `EXHAUSTIVE=1` chooses all cases.
 """
 
-from __future__ import annotations
-
 import os
 import pathlib
 import random
 from collections.abc import Sequence
-from typing import TypeVar
 
 import checkout
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent
-_Case = TypeVar("_Case")
 
 
 def is_exhaustive() -> bool:
@@ -38,7 +34,7 @@ def describe(seed: int) -> str:
     return "all faults (EXHAUSTIVE=1)" if is_exhaustive() else f"a sample of faults (SEED={seed})"
 
 
-def choose(subject: str, cases: Sequence[_Case], count: int = 1) -> list[_Case]:
+def choose[CaseT](subject: str, cases: Sequence[CaseT], count: int = 1) -> list[CaseT]:
     """Return `count` of the cases, in their order. Each subject gets an independent choice."""
     if is_exhaustive():
         return list(cases)

@@ -21,7 +21,7 @@ from typing import Any
 import releases
 
 FILE = "sbom.cdx.json"
-Component = dict[str, Any]
+type Component = dict[str, Any]
 
 
 def _describe_library(ecosystem: str, name: str, version: str) -> Component:

@@ -1,7 +1,5 @@
 """Find the `StateFile` constants in src/, for the manual and for the tests."""
 
-from __future__ import annotations
-
 import functools
 import importlib
 import pathlib

@@ -5,8 +5,6 @@
 fails if any test failed or any of the suites did not run.
 """
 
-from __future__ import annotations
-
 import argparse
 import collections
 import contextlib
@@ -350,7 +348,7 @@ def print_counts(names: list[str]) -> int:
     for name in names:
         try:
             found = counts(name)
-        except (FileNotFoundError, ElementTree.ParseError):
+        except FileNotFoundError, ElementTree.ParseError:
             print(f"{name}: did not run")
             complete = False
             continue

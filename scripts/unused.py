@@ -6,8 +6,6 @@ string, because `getattr` takes strings. Uses in tests do not count. A function 
 as an action, an `etcd-admin` command or the handler of a step counts as used.
 """
 
-from __future__ import annotations
-
 import ast
 import pathlib
 import re

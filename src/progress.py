@@ -20,14 +20,11 @@ import os
 import threading
 import time
 from collections.abc import Callable, Generator, Iterable, Iterator
-from typing import TypeVar
 
 import msgspec
 
 import background
 from values import durations
-
-_T = TypeVar("_T")
 
 BYTES = "bytes"
 _RATE_WINDOW = 30.0  # seconds of recent progress from which the time left is estimated
@@ -118,7 +115,7 @@ class Phase:
         """Record the amount that is done so far."""
         self._done = done
 
-    def track(self, items: Iterable[_T]) -> Iterator[_T]:
+    def track[T](self, items: Iterable[T]) -> Iterator[T]:
         """Yield the items, and count each as done when the next is requested."""
         for done, item in enumerate(items):
             self._done = done

@@ -1,7 +1,5 @@
 """The figures on what a client saw, and their table on the performance page."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from benchmarks.support.figures import Figure, format_amount

@@ -1,7 +1,5 @@
 """Generates the manual's performance pages and their plots from the recorded results."""
 
-from __future__ import annotations
-
 import dataclasses
 import textwrap
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """Draws seconds against database size as an SVG line chart."""
 
-from __future__ import annotations
-
 import html
 import math
 from typing import TYPE_CHECKING, NamedTuple

@@ -1,7 +1,5 @@
 """The data file with the latest figures. A run replaces only the figures that it measured."""
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 import json
@@ -58,7 +56,7 @@ def record(path: pathlib.Path, benchmark: str, command: str, figures: Sequence[F
     kept = [r for r in load(path) if r.benchmark != benchmark or r.figure.size not in sizes]
     titles = {prefix + figure.title for figure in figures for prefix in ("", GROWTH)}
     kept = [result for result in kept if result.figure.title not in titles]
-    today = datetime.datetime.now(datetime.timezone.utc).date().isoformat()
+    today = datetime.datetime.now(datetime.UTC).date().isoformat()
     new = [Result(benchmark, command, describe_hardware(), today, figure) for figure in figures]
     ordered = sorted([*kept, *new], key=lambda result: (result.benchmark, result.figure.size))
     write_file(path, json.dumps(list(map(dataclasses.asdict, ordered)), indent=1) + "\n")

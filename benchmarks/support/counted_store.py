@@ -3,8 +3,6 @@
 It keeps the objects in memory, checks no signature, and lists them as S3 does, in pages of 1,000.
 """
 
-from __future__ import annotations
-
 import collections
 import contextlib
 import email.utils

@@ -1,7 +1,5 @@
 """Deploy clusters for the benchmarks, and fill them with data."""
 
-from __future__ import annotations
-
 import concurrent.futures
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """What a benchmark is, and the figures that it yields."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import time

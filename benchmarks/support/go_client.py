@@ -1,7 +1,5 @@
 """Build and run `benchmarks/client`, which reports what etcd's own Go client sees."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import functools

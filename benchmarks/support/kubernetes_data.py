@@ -1,7 +1,5 @@
 """A data set like that of a large Kubernetes cluster: many small objects, with history."""
 
-from __future__ import annotations
-
 import concurrent.futures
 import json
 import random

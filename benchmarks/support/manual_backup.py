@@ -1,7 +1,5 @@
 """Take and verify a backup by hand on a unit's machine, as a baseline."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import bucket

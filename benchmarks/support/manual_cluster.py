@@ -1,7 +1,5 @@
 """A cluster that is bootstrapped by hand on the charm's machines, as a baseline."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import pathlib

@@ -1,7 +1,5 @@
 """A member that is added by hand. It runs next to a unit's member, with the same certificates."""
 
-from __future__ import annotations
-
 from cluster_under_test import ETCDCTL, Cluster
 
 _DATA = "/var/lib/etcd-manual"

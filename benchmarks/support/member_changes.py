@@ -1,7 +1,5 @@
 """Restart, upgrade, defragment, add and remove members with the charm."""
 
-from __future__ import annotations
-
 import pathlib
 import tempfile
 from typing import TYPE_CHECKING

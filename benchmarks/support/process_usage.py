@@ -3,8 +3,6 @@
 The machines are containers, so their processes can be measured from the host.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import os

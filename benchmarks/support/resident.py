@@ -4,8 +4,6 @@ Some virtual machines evict idle pages although memory is free. etcd's own compa
 the whole database from the disk while it blocks writes, which would hide the charm's effect.
 """
 
-from __future__ import annotations
-
 import contextlib
 import mmap
 import os

@@ -1,7 +1,5 @@
 """Start each of the charm's routine checks on demand, and wait until it has finished."""
 
-from __future__ import annotations
-
 import functools
 import json
 import shlex

@@ -1,7 +1,5 @@
 """Take a scheduled backup on demand, with the keeper's code and at the keeper's priority."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from typing import TYPE_CHECKING

@@ -1,12 +1,10 @@
 """One cluster with an S3 bucket, on which several benchmarks run at growing database sizes."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import pathlib
 import tempfile
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from benchmarks.support import deployment
 from benchmarks.support.figures import MIB, Figure, format_size, log, stopwatch
@@ -21,7 +19,6 @@ if TYPE_CHECKING:
     from tls.pem_files import TLSFiles
 
 UNITS = 3
-_T = TypeVar("_T")
 
 
 @dataclasses.dataclass(frozen=True)
@@ -67,7 +64,7 @@ class SharedCluster:
         self.cluster.wait_healthy(UNITS, timeout=deployment.TIMEOUT)
         log("All units are healthy")
 
-    def cached(self, name: str, measure: Callable[[], _T]) -> _T:
+    def cached[T](self, name: str, measure: Callable[[], T]) -> T:
         """Return the result of `measure`, which runs only once for each database size."""
         if (name, self.size) not in self.results:
             self.results[name, self.size] = measure()

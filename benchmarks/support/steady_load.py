@@ -4,8 +4,6 @@ This client shares the cores of the members, and both the gRPC library and etcdc
 time for a request than etcd does. So it builds the HTTP/2 frames itself (RFC 9113).
 """
 
-from __future__ import annotations
-
 import concurrent.futures
 import contextlib
 import gc
@@ -17,7 +15,7 @@ import ssl
 import struct
 import time
 import urllib.parse
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 import hpack
 
@@ -30,7 +28,6 @@ if TYPE_CHECKING:
 
     from tls.pem_files import TLSFiles
 
-_T = TypeVar("_T")
 _LONGEST_WORK = 1800.0  # seconds
 _VALUE_SIZE = 1024  # bytes, as in `etcdctl check perf`
 _RANDOM_BYTES = 256  # in each value, so that it compresses about as well as a document
@@ -92,9 +89,9 @@ class SteadyLoad:
             connection.socket.close()
 
 
-def write_during(
-    work: Callable[[], _T], endpoints: Sequence[str], tls: TLSFiles, rate: int
-) -> tuple[_T, list[Write]]:
+def write_during[T](
+    work: Callable[[], T], endpoints: Sequence[str], tls: TLSFiles, rate: int
+) -> tuple[T, list[Write]]:
     """Put `rate` keys per second while `work` runs. Return its result, and the writes."""
     with (
         contextlib.closing(SteadyLoad(endpoints, tls, strict=False)) as load,

@@ -3,8 +3,6 @@
 This replaces polling, which would take a whole core from the work that is being measured.
 """
 
-from __future__ import annotations
-
 import datetime
 import re
 from typing import TYPE_CHECKING
@@ -56,6 +54,6 @@ def _lines(cluster: Cluster, unit: str) -> list[str]:
 def _parse_time(line: str, today: float) -> float:
     match = re.search(r"(\d\d):(\d\d):(\d\d)\.(\d{3})", line)
     assert match
-    day = datetime.datetime.fromtimestamp(today, datetime.timezone.utc)
+    day = datetime.datetime.fromtimestamp(today, datetime.UTC)
     hour, minute, second, ms = map(int, match.groups())
     return day.replace(hour=hour, minute=minute, second=second, microsecond=ms * 1000).timestamp()

@@ -1,7 +1,5 @@
 """The two smaller cluster sizes of etcd's hardware guide, with backups and the archive on."""
 
-from __future__ import annotations
-
 import dataclasses
 import os
 import re

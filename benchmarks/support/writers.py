@@ -1,7 +1,5 @@
 """Clients that write while something else is being measured."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import os

@@ -1,7 +1,5 @@
 """Generate docs/differences.md from `minijuju.model.behaviour`."""
 
-from __future__ import annotations
-
 import pathlib
 import sys
 

@@ -13,7 +13,7 @@ import contextlib
 import functools
 import json
 import pathlib
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 from msgspec import structs
@@ -38,8 +38,6 @@ from machine.state_file import Durability, StateFile
 from machine.untrusted import InputError
 from tls import pem_files
 from tls.deadline import Deadline
-
-_Record = TypeVar("_Record", bound=msgspec.Struct)
 
 # Written by the charm. `INPUTS` and `SECRETS` follow their records.
 REASON = StateFile(
@@ -248,7 +246,7 @@ class Config(msgspec.Struct, frozen=True):
             message = f"{self.secrets} cannot be read: {why}"
             raise RemoteError(error_map.Kind.CONFIG, message) from error
 
-    def _require(self, value: _Record | None, name: str) -> _Record:
+    def _require[RecordT: msgspec.Struct](self, value: RecordT | None, name: str) -> RecordT:
         if not value:
             raise RemoteError(error_map.Kind.CONFIG, f"cannot read {name} in {self.secrets}")
         return value
@@ -442,7 +440,7 @@ def read_config() -> Config | None:
     return INPUTS.read().optional_config
 
 
-def update(file: StateFile[_Record, _Record], **changes: Any) -> None:
+def update[RecordT: msgspec.Struct](file: StateFile[RecordT, RecordT], **changes: Any) -> None:
     """Replace some fields of `INPUTS` or `SECRETS`. A damaged file loses its other fields.
 
     Raises:

@@ -325,4 +325,4 @@ def _parse_age(text: str) -> float:
 
 
 def _utc(point: RetentionFacts) -> datetime.datetime:
-    return datetime.datetime.fromtimestamp(point.at, tz=datetime.timezone.utc)
+    return datetime.datetime.fromtimestamp(point.at, tz=datetime.UTC)

@@ -21,7 +21,6 @@ import sys
 import threading
 import time
 from collections.abc import Callable
-from typing import TypeVar
 
 import msgspec
 
@@ -49,7 +48,6 @@ _GRACE = 60.0  # seconds that a child process may exceed its timeout before it i
 _POLL_INTERVAL = 0.2  # seconds
 _NICE = 9  # added to the keeper's niceness, unless a backup may be waiting for the work
 _FETCHED, _RESTORED = "proof-fetched", "proof"  # folders in the keeper's work directory
-_T = TypeVar("_T")
 
 
 class Cluster(msgspec.Struct, frozen=True):
@@ -263,12 +261,12 @@ def remove_work_files(config: keeper_files.Config) -> None:
         verify.remove_directory(config.own_workdir / name)
 
 
-def _run(
-    work: Callable[[], _T],
+def _run[T](
+    work: Callable[[], T],
     seconds: float,
     cancelled: threading.Event | None = None,
     check: Callable[[], None] = lambda: None,
-) -> _T:
+) -> T:
     """Return the result of `work`, which runs in a child process, or raise its error.
 
     The child and its descendants are killed after `seconds`, when `cancelled` is set, or when

@@ -84,7 +84,7 @@ _FOLLOW_UP_STEPS = (
 """Steps after which the unit schedules another hook soon, because it may have to act next."""
 _OBSERVE = Observe()
 _READ_CLOCK = ReadClock()
-Request = Observe | Planned | ReadClock | ShowStatus | Execute | ScheduleHook
+type Request = Observe | Planned | ReadClock | ShowStatus | Execute | ScheduleHook
 
 
 class Outcome(msgspec.Struct, frozen=True):

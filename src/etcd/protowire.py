@@ -10,7 +10,7 @@ import functools
 import struct
 from collections.abc import Iterator
 
-Buffer = bytes | memoryview
+type Buffer = bytes | memoryview
 _VARINT, _FIXED64, _LENGTH_DELIMITED, _FIXED32 = 0, 1, 2, 5  # wire types
 
 

@@ -144,7 +144,7 @@ class FenceGuard:
         `stamp` identifies that data. `number` is the newer generation of the cluster, and `where`
         names the peer that serves that generation. They are 0 and "" if the unit was removed.
         """
-        now = datetime.datetime.now(datetime.timezone.utc).isoformat(timespec="seconds")
+        now = datetime.datetime.now(datetime.UTC).isoformat(timespec="seconds")
         try:
             if stamp and not root.fence(stamp.token, FenceRecord(number, where, now)):
                 return  # another generation's data has been installed since the check

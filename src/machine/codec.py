@@ -15,7 +15,7 @@ import functools
 import json
 import re
 from collections.abc import Mapping
-from typing import Any, Generic, TypeVar, cast
+from typing import Any, cast
 
 import msgspec
 from msgspec import structs
@@ -23,7 +23,6 @@ from msgspec import structs
 from machine import untrusted
 from machine.untrusted import InputError
 
-_Record = TypeVar("_Record", bound=msgspec.Struct)
 _HEXADECIMAL = re.compile(r"[0-9a-f]{1,16}")
 # msgspec's error messages may quote the rejected value, which must not appear in our errors.
 # These patterns extract only the field's name from such a message.
@@ -75,7 +74,7 @@ class Form(msgspec.Struct, frozen=True):
 _DEFAULT_FORM = Form()
 
 
-class Codec(Generic[_Record]):
+class Codec[RecordT: msgspec.Struct]:
     """Reads and writes the records of one class.
 
     Args:
@@ -90,7 +89,7 @@ class Codec(Generic[_Record]):
 
     def __init__(
         self,
-        kind: type[_Record],
+        kind: type[RecordT],
         forms: Mapping[str, Form] | None = None,
         *,
         otherwise: Form = _DEFAULT_FORM,
@@ -105,7 +104,7 @@ class Codec(Generic[_Record]):
         stored = (name for name in kind.__struct_fields__ if name not in without)
         self._keys = {name: (names or {}).get(name, name) for name in stored}
 
-    def to_object(self, record: _Record) -> dict[str, Any]:
+    def to_object(self, record: RecordT) -> dict[str, Any]:
         """Return the record as an object for `json.dumps`."""
         values = _to_builtins(record, self._sparse)
         for name, form in self._forms.items():
@@ -115,12 +114,12 @@ class Codec(Generic[_Record]):
                 values[name] = [_to_builtins(each, sparse=True) for each in getattr(record, name)]
         return {key: values[name] for name, key in self._keys.items() if name in values}
 
-    def to_json(self, record: _Record, indent: int | None = None) -> str:
+    def to_json(self, record: RecordT, indent: int | None = None) -> str:
         """Return the record as JSON. Indented JSON ends with a newline."""
         end = "" if indent is None else "\n"
         return json.dumps(self.to_object(record), indent=indent, sort_keys=True) + end
 
-    def read(self, raw: object, **given: Any) -> _Record:
+    def read(self, raw: object, **given: Any) -> RecordT:
         """Validate the parsed JSON `raw`, and return it as a record.
 
         `given` supplies the values of the fields that are not stored in the JSON.
@@ -152,7 +151,7 @@ class Codec(Generic[_Record]):
         limit: int = untrusted.MAX_BYTES,
         depth: int = untrusted.MAX_DEPTH,
         **given: Any,
-    ) -> _Record:
+    ) -> RecordT:
         """Return the record in `text`. See `read` and `untrusted.json_object`."""
         return self.read(untrusted.json_object(text, limit, depth), **given)
 

@@ -155,11 +155,8 @@ def read_or_empty(path: pathlib.Path) -> str:
 
 def sha256(path: pathlib.Path) -> str:
     """Return the SHA-256 of a file of any size, in hexadecimal."""
-    digest = hashlib.sha256()
     with path.open("rb") as file:
-        while block := file.read(_CHUNK):
-            digest.update(block)
-    return digest.hexdigest()
+        return hashlib.file_digest(file, "sha256").hexdigest()
 
 
 def is_folder(path: pathlib.Path) -> bool:

@@ -14,7 +14,7 @@ import json
 import os
 import pathlib
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Generic, TypeVar
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -24,9 +24,6 @@ from machine import files
 if TYPE_CHECKING:
     from machine.codec import Codec
 
-_Value = TypeVar("_Value")
-_Default = TypeVar("_Default")
-_Record = TypeVar("_Record", bound=msgspec.Struct)
 
 CONFIG_DIR = pathlib.Path("/etc/etcd")
 CHARM_DIR = pathlib.Path("/var/lib/etcd-charm")
@@ -46,32 +43,36 @@ class Durability(enum.Enum):
     """Overwritten, so a reader may see it half written. This needs no room for a second copy."""
 
 
-class Format(msgspec.Struct, Generic[_Value], frozen=True):
+class Format[ValueT](msgspec.Struct, frozen=True):
     """Converts between a value and a file's bytes. `decode` raises ValueError for damaged ones."""
 
     name: str
-    decode: Callable[[bytes], _Value]
-    encode: Callable[[_Value], bytes]
+    decode: Callable[[bytes], ValueT]
+    encode: Callable[[ValueT], bytes]
 
 
-def text(
-    parse: Callable[[str], _Value], render: Callable[[_Value], str], name: str = "text"
-) -> Format[_Value]:
+def text[ValueT](
+    parse: Callable[[str], ValueT], render: Callable[[ValueT], str], name: str = "text"
+) -> Format[ValueT]:
     """Return a format of UTF-8 text."""
     return Format(name, lambda data: parse(data.decode()), lambda value: render(value).encode())
 
 
-def json_text(parse: Callable[[str], _Value], render: Callable[[_Value], str]) -> Format[_Value]:
+def json_text[ValueT](
+    parse: Callable[[str], ValueT], render: Callable[[ValueT], str]
+) -> Format[ValueT]:
     """Return the format of a value that has its own functions to parse and render JSON."""
     return text(parse, render, "JSON")
 
 
-def record(codec: Codec[_Record], indent: int | None = None) -> Format[_Record]:
+def record[RecordT: msgspec.Struct](
+    codec: Codec[RecordT], indent: int | None = None
+) -> Format[RecordT]:
     """Return the format of a stored record."""
     return json_text(codec.read_json, lambda value: codec.to_json(value, indent))
 
 
-def json_value(kind: type[_Value]) -> Format[_Value]:
+def json_value[ValueT](kind: type[ValueT]) -> Format[ValueT]:
     """Return the format of plain JSON of a given type, such as `list[float]`."""
     return json_text(lambda stored: msgspec.convert(json.loads(stored), kind), json.dumps)
 
@@ -82,7 +83,7 @@ FLAG = text(str, str, "flag")
 BYTES = Format[bytes]("binary", bytes, bytes)
 
 
-class StateFile(msgspec.Struct, Generic[_Value, _Default]):
+class StateFile[ValueT, DefaultT](msgspec.Struct):
     """The declaration of one state file.
 
     Attributes:
@@ -98,8 +99,8 @@ class StateFile(msgspec.Struct, Generic[_Value, _Default]):
     """
 
     path: pathlib.Path
-    format: Format[_Value]
-    default: _Default
+    format: Format[ValueT]
+    default: DefaultT
     mode: int = 0o644
     durability: Durability = Durability.SYNCED
     folder_mode: int | None = None
@@ -110,15 +111,15 @@ class StateFile(msgspec.Struct, Generic[_Value, _Default]):
         """Return the path, for messages and templates."""
         return str(self.path)
 
-    def at(self, path: pathlib.Path) -> StateFile[_Value, _Default]:
+    def at(self, path: pathlib.Path) -> StateFile[ValueT, DefaultT]:
         """Return the same kind of file at another path."""
         return msgspec.structs.replace(self, path=path)
 
-    def inside(self, folder: pathlib.Path, **names: str) -> StateFile[_Value, _Default]:
+    def inside(self, folder: pathlib.Path, **names: str) -> StateFile[ValueT, DefaultT]:
         """Return the file of this name in `folder`. `names` fills the name's placeholders."""
         return self.at(folder / self.path.name.format(**names))
 
-    def beside(self, sibling: pathlib.Path) -> StateFile[_Value, _Default]:
+    def beside(self, sibling: pathlib.Path) -> StateFile[ValueT, DefaultT]:
         """Return the file of this name in the folder that holds `sibling`."""
         return self.at(sibling.with_name(self.path.name))
 
@@ -126,11 +127,11 @@ class StateFile(msgspec.Struct, Generic[_Value, _Default]):
         """Return whether the file exists."""
         return self.path.exists()
 
-    def contains(self, value: _Value) -> bool:
+    def contains(self, value: ValueT) -> bool:
         """Return whether the file already has this content, and the declared mode."""
         return files.has_content(self.path, self.format.encode(value), self.mode)
 
-    def read(self) -> _Value | _Default:
+    def read(self) -> ValueT | DefaultT:
         """Return the content, or `default` if the file is missing, damaged or unreadable.
 
         Raises:
@@ -146,7 +147,7 @@ class StateFile(msgspec.Struct, Generic[_Value, _Default]):
                 raise errors.UnreadableError(message) from error
             return self.default
 
-    def load(self) -> _Value:
+    def load(self) -> ValueT:
         """Return the content, for a caller that must know why there is none.
 
         Raises:
@@ -156,7 +157,7 @@ class StateFile(msgspec.Struct, Generic[_Value, _Default]):
         data = files.read(self.path).encode() if self.untrusted else self.path.read_bytes()
         return self.format.decode(data)
 
-    def write(self, value: _Value) -> bool:
+    def write(self, value: ValueT) -> bool:
         """Store a value. Return False if the file is synced and already had it."""
         data = self.format.encode(value)
         if self.folder_mode is not None:

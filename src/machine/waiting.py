@@ -6,13 +6,11 @@ import contextlib
 import signal
 import time
 from collections.abc import Callable, Generator
-from typing import TypeVar
 
-_T = TypeVar("_T")
 _MAX_DOUBLINGS = 64  # A float overflows after about a thousand.
 
 
-def wait_until(condition: Callable[[], _T], timeout: float, interval: float = 0.2) -> _T:
+def wait_until[T](condition: Callable[[], T], timeout: float, interval: float = 0.2) -> T:
     """Call `condition` until it returns a true value or the time is up; return its last result.
 
     It is called at least once, even if `timeout` is zero or negative. Exceptions propagate.

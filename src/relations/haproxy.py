@@ -46,7 +46,7 @@ class Haproxy(liveness.Endpoint):
         for entry in _read_strings(relation.data[relation.app], "endpoints"):
             try:
                 found.add(_parse_endpoint(entry, default_port))
-            except InvalidValueError as error:  # noqa: PERF203 - the other entries stay usable
+            except InvalidValueError as error:
                 log.warning("Ignoring an endpoint of the load balancer: %s", error)
         return tuple(sorted(found))[: addresses.MAX_ENTRIES]
 

@@ -144,9 +144,7 @@ class CA(records.Redacted, frozen=True):
         (old,) = certificate.load_all(self.cert, "the CA")
         if self.rotation or not is_due(old.not_valid_after_utc.timestamp(), now):
             return self
-        end = datetime.datetime.fromtimestamp(
-            int(now + CA_DAYS * certificate.DAY), datetime.timezone.utc
-        )
+        end = datetime.datetime.fromtimestamp(int(now + CA_DAYS * certificate.DAY), datetime.UTC)
         name = old.subject
         period = (old.not_valid_before_utc, end)
         extensions = [(each.value, each.critical) for each in old.extensions]
@@ -460,7 +458,7 @@ def _name(application: str, domain: str) -> str:
 
 
 def _now() -> datetime.datetime:
-    return datetime.datetime.fromtimestamp(int(time.time()), datetime.timezone.utc)
+    return datetime.datetime.fromtimestamp(int(time.time()), datetime.UTC)
 
 
 def subject(common_name: str) -> x509.Name:

@@ -139,7 +139,7 @@ def _verified_certificate(peer: ssl.SSLSocket) -> dict[str, Any]:
         if "_ALERT_" not in (getattr(error, "reason", None) or ""):
             raise
         # `getpeercert` requires a completed handshake. The public `get_verified_chain` needs
-        # Python 3.13 and returns undecoded bytes. This private method exists since Python 3.10.
+        # Python 3.13 and returns undecoded bytes. So use the private method.
         chain = cast("Any", peer)._sslobj.get_verified_chain()
         if not chain:
             raise

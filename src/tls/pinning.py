@@ -62,7 +62,7 @@ class Leaf(msgspec.Struct, frozen=True):
         if self.issuer.public_bytes() == self.subject:
             return self.pem
         key = ca.new_key(ca.KeyType.EC)
-        past = datetime.datetime(2000, 1, 1, tzinfo=datetime.timezone.utc)
+        past = datetime.datetime(2000, 1, 1, tzinfo=datetime.UTC)
         name = self.issuer
         not_a_ca = [(x509.BasicConstraints(ca=False, path_length=None), True)]
         period = (past, past)

@@ -81,7 +81,7 @@ def render(signer: CA, serials: Mapping[str, int]) -> bytes:
 
     issuer = x509.load_pem_x509_certificate(signer.cert)
     key = signer.signing_key()
-    now = datetime.datetime.now(datetime.timezone.utc)
+    now = datetime.datetime.now(datetime.UTC)
     builder = (
         x509.CertificateRevocationListBuilder()
         .issuer_name(issuer.subject)

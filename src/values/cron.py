@@ -14,7 +14,7 @@ from values.invalid import AmbiguousValueError, InvalidValueError
 _FIELDS = "minute hour day month weekday"
 # The intervals between a cron expression's runs are measured from this fixed date, so that every
 # unit and every hook gets the same result.
-_START = datetime.datetime(2024, 1, 1, tzinfo=datetime.timezone.utc).timestamp()
+_START = datetime.datetime(2024, 1, 1, tzinfo=datetime.UTC).timestamp()
 _LEAP_CYCLE = 4 * YEAR + DAY
 
 
@@ -79,7 +79,7 @@ def gap_range(expression: str) -> tuple[float, float]:
 def _runs(expression: str, after: float) -> Iterator[float]:
     import cronsim  # Most deployments use an interval, and never need it.
 
-    start = datetime.datetime.fromtimestamp(after, tz=datetime.timezone.utc)
+    start = datetime.datetime.fromtimestamp(after, tz=datetime.UTC)
     try:
         runs = cronsim.CronSim(expression, start)
     except (cronsim.CronSimError, ValueError) as error:

@@ -16,14 +16,14 @@ import re
 import shlex
 import textwrap
 from collections.abc import Collection, Iterable
-from typing import NamedTuple, TypeAlias, cast
+from typing import NamedTuple, cast
 
 import yaml
 
 from values import shell_words
 from values.invalid import InvalidValueError, quote
 
-ExtraSettings: TypeAlias = "tuple[tuple[str, str], ...]"
+type ExtraSettings = tuple[tuple[str, str], ...]
 """Names and values, sorted by name."""
 
 MAX_SETTINGS = 32

@@ -7,16 +7,15 @@ and a test checks that the two agree.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, TypeAlias, TypeVar
+from typing import Any
 
 import msgspec
 
 from values import durations, lengths
 from values.invalid import InvalidValueError, quote
 
-T = TypeVar("T")
-Value: TypeAlias = "bool | int | float | str"
-Raw: TypeAlias = "Mapping[str, Value]"
+type Value = bool | int | float | str
+type Raw = Mapping[str, Value]
 """Options by their names in `config.yaml`, as `config-get` prints them."""
 
 
@@ -60,7 +59,7 @@ class Option(msgspec.Struct, frozen=True):
             return False
         return True
 
-    def check(self, value: Any, parser: Callable[[Any], T]) -> T:
+    def check[T](self, value: Any, parser: Callable[[Any], T]) -> T:
         """Return `parser(value)`, and add the option's name and value to an InvalidValueError.
 
         Every option passes through here, so a text that is too long reaches no parser.
@@ -76,7 +75,7 @@ class Option(msgspec.Struct, frozen=True):
             raise type(error)(f"Invalid {self.name}={shown}. {error}") from error
 
 
-def plain(name: str, default: T) -> T:
+def plain[T](name: str, default: T) -> T:
     """Declare a boolean, or a text that is used exactly as it is."""
     return _field(Option(name, default, _unchanged))  # pyright: ignore[reportArgumentType]
 
@@ -102,7 +101,7 @@ def choice(
     )
 
 
-def text(
+def text[T](
     name: str,
     default: str,
     parse: Callable[[str], T],
@@ -143,7 +142,7 @@ class _Default:
         return self._value
 
 
-def _unchanged(value: T) -> T:
+def _unchanged[T](value: T) -> T:
     return value
 
 

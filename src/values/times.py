@@ -135,7 +135,7 @@ def _parse_age(text: str) -> float | None:
 def _parse_iso(text: str) -> datetime.datetime | None:
     """Return an ISO 8601 time with a zone, in any form that this version of Python knows."""
     try:
-        moment = datetime.datetime.fromisoformat(re.sub("[Zz]$", "+00:00", text))
+        moment = datetime.datetime.fromisoformat(text.upper())
     except ValueError:
         return None
     return moment if moment.tzinfo else None
@@ -157,7 +157,7 @@ def _parse_words(text: str, now: float, place: datetime.tzinfo | None = None) ->
     words = f"{text[: clock.start()]} {text[clock.end() :]}".replace(",", " ").split()
     zone, words = _take_zone(words)
     try:
-        today = datetime.datetime.fromtimestamp(now, zone or place or datetime.timezone.utc).date()
+        today = datetime.datetime.fromtimestamp(now, zone or place or datetime.UTC).date()
         moment = datetime.datetime.combine(_parse_date(words, today), _time_of_day(clock), zone)
     except InvalidValueError:
         raise

@@ -30,7 +30,7 @@ class Window(msgspec.Struct, frozen=True):
     days: frozenset[int] = _EVERY_DAY
     start: int = 0
     minutes: int = _MINUTES_PER_DAY
-    zone: datetime.tzinfo = datetime.timezone.utc
+    zone: datetime.tzinfo = datetime.UTC
 
     def is_open(self, now: float) -> bool:
         """Return whether a Unix time is inside the window."""
@@ -43,7 +43,7 @@ class Window(msgspec.Struct, frozen=True):
 def parse(text: str) -> Window:
     """Parse days, a range of times, or both, and an optional zone. Empty means any time."""
     words = text.split()
-    zone = times.parse_zone(words.pop()) if words and "/" in words[-1] else datetime.timezone.utc
+    zone = times.parse_zone(words.pop()) if words and "/" in words[-1] else datetime.UTC
     text = " ".join(words).lower().replace("\u2013", "-").replace(" to ", "-")
     match = _WINDOW.fullmatch(re.sub(r" ?([,-]) ?", r"\1", text))
     if match is None:

@@ -1,7 +1,5 @@
 """The etcd releases that the functional tests run against."""
 
-from __future__ import annotations
-
 import os
 import pathlib
 

@@ -1,7 +1,5 @@
 """A certificate authority for a test's servers and clients, all on loopback."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from tls import ca, pem_files

@@ -4,8 +4,6 @@ Each test runs twice: with kube-bench, if it is installed, and with a model of t
 the checks use. The model shows that the checks fit the file, but not that kube-bench accepts them.
 """
 
-from __future__ import annotations
-
 import pathlib
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Fixtures for all tests of the packed charm on real machines."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import pathlib

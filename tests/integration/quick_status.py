@@ -1,7 +1,5 @@
 """Read minijuju's status without starting a process, because tests poll it every second."""
 
-from __future__ import annotations
-
 import json
 
 import jubilant
@@ -19,7 +17,7 @@ def quick_status(on_minijuju):
         if on_minijuju and juju.model and arguments == ("status", "--format", "json"):
             try:
                 return json.dumps(client.call("view", {"model": juju.model, "name": "status"})), ""
-            except (errors.JujuError, OSError):
+            except errors.JujuError, OSError:
                 pass  # The command line reports the error.
         return run(juju, *arguments, **options)
 

@@ -7,14 +7,12 @@ dataclasses.
 from __future__ import annotations
 
 import dataclasses
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
-T = TypeVar("T")
 
-
-def replace(record: T, /, **changes: Any) -> T:
+def replace[T](record: T, /, **changes: Any) -> T:
     """Return a copy with these fields changed, as `copy.replace` does from Python 3.13."""
     if isinstance(record, msgspec.Struct):
         return msgspec.structs.replace(record, **changes)

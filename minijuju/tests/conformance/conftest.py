@@ -1,7 +1,5 @@
 """Fixtures for the conformance tests: packed probe charms, and a `Prober` for each model."""
 
-from __future__ import annotations
-
 import pathlib
 from typing import TYPE_CHECKING
 

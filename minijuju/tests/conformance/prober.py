@@ -1,7 +1,5 @@
 """Read the events that probe charms log, wait for events, and make probes run steps."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import json

@@ -1,7 +1,5 @@
 """Bundles, overlays and availability zones."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import jubilant

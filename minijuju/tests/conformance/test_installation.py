@@ -1,7 +1,5 @@
 """minijuju works when it is installed outside this checkout and there is no project file."""
 
-from __future__ import annotations
-
 import importlib.metadata
 import os
 import pathlib

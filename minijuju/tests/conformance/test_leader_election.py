@@ -1,7 +1,5 @@
 """Leadership, dead machines, and the numbering of units, machines and tasks."""
 
-from __future__ import annotations
-
 import json
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """The leader settings of Juju 3: `leader-get`, `leader-set` and `leader-settings-changed`."""
 
-from __future__ import annotations
-
 import json
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Charms that use published libraries from the package index work on this controller."""
 
-from __future__ import annotations
-
 import pathlib
 from typing import TYPE_CHECKING
 

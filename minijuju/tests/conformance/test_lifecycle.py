@@ -1,7 +1,5 @@
 """The life of one unit: installation, hook errors, refreshes and restarts."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import json

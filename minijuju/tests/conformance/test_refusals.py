@@ -1,7 +1,5 @@
 """Invalid commands and stored settings, in a model without machines."""
 
-from __future__ import annotations
-
 import zipfile
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Relations: which hooks run and in which order, and which databags a unit can read."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 from typing import TYPE_CHECKING, Any

@@ -1,7 +1,5 @@
 """Secrets: which revision a unit reads, and which secret hooks run."""
 
-from __future__ import annotations
-
 import json
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Binding endpoints to spaces."""
 
-from __future__ import annotations
-
 import json
 from typing import TYPE_CHECKING
 

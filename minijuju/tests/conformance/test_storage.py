@@ -1,7 +1,5 @@
 """Storage that is lost with its machine, and storage that outlives its unit."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import pytest

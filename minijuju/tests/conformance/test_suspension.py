@@ -1,7 +1,5 @@
 """Relations that are suspended, resumed and dropped. The tests run in order."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import pytest

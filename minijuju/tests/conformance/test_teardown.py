@@ -1,7 +1,5 @@
 """Defects of Juju that change the hooks of a removal."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import pytest

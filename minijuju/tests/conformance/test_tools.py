@@ -1,7 +1,5 @@
 """Hook tools, actions, and units that share a machine."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import re

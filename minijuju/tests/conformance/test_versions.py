@@ -4,8 +4,6 @@ On minijuju, each test runs once per version. On Juju, it runs for the installed
 `minijuju.model.behaviour` lists the differences and their sources.
 """
 
-from __future__ import annotations
-
 import json
 from typing import TYPE_CHECKING, Any
 

@@ -1,7 +1,5 @@
 """Fixtures that start real machines. They need root."""
 
-from __future__ import annotations
-
 import concurrent.futures
 import pathlib
 from collections.abc import Iterator

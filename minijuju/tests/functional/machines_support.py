@@ -1,7 +1,5 @@
 """Helpers for the tests that use real machines."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """The controller's daemon recovers its models after it is killed at any point."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import pathlib

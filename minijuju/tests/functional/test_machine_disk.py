@@ -1,7 +1,5 @@
 """Filling and slowing a machine's disk, cutting its power, and moving it between machines."""
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

@@ -1,7 +1,5 @@
 """The network between a model's machines, and its partitions."""
 
-from __future__ import annotations
-
 import pathlib
 import subprocess
 import textwrap

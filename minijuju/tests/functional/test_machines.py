@@ -1,7 +1,5 @@
 """The lifecycle, commands and mounts of real machines."""
 
-from __future__ import annotations
-
 import concurrent.futures
 import os
 import pathlib

@@ -1,7 +1,5 @@
 """The `world` fixture: a model without machines."""
 
-from __future__ import annotations
-
 import pathlib
 
 import pytest

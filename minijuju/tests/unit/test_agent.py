@@ -1,7 +1,5 @@
 """Which hooks agents run, in which order, and which changes they keep, without machines."""
 
-from __future__ import annotations
-
 import time
 from typing import TYPE_CHECKING
 

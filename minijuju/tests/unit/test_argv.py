@@ -1,7 +1,5 @@
 """The command line: parsing arguments as Juju does, output, and errors."""
 
-from __future__ import annotations
-
 import json
 import os
 import pathlib

@@ -1,7 +1,5 @@
 """Juju 4 behaviour, and the completeness of the table of differences."""
 
-from __future__ import annotations
-
 import pathlib
 import re
 from typing import TYPE_CHECKING, Any

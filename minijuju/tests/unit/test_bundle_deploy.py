@@ -1,7 +1,5 @@
 """Deploy bundles and use availability zones through the command line, without machines."""
 
-from __future__ import annotations
-
 import json
 import pathlib
 from typing import TYPE_CHECKING, Any

@@ -1,7 +1,5 @@
 """Hook tools without machines: flags, formats, exit codes and buffered writes."""
 
-from __future__ import annotations
-
 import json
 from typing import TYPE_CHECKING, Any
 

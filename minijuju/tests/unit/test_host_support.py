@@ -1,7 +1,5 @@
 """Host checks, the image builder, and other parts of `machines` that need no real machine."""
 
-from __future__ import annotations
-
 import concurrent.futures
 import dataclasses
 import errno

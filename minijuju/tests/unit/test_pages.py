@@ -1,7 +1,5 @@
 """The generated documentation is up to date."""
 
-from __future__ import annotations
-
 import importlib.util
 import pathlib
 

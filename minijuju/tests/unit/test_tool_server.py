@@ -1,7 +1,5 @@
 """How `juju-exec` splits its arguments into its own flags, a unit and a command."""
 
-from __future__ import annotations
-
 import types
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The views: JSON that jubilant can parse, and tables for people."""
 
-from __future__ import annotations
-
 import json
 from typing import TYPE_CHECKING, Any
 

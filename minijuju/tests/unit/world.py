@@ -1,7 +1,5 @@
 """A controller without machines. Tests step its agents, and its hooks are Python functions."""
 
-from __future__ import annotations
-
 import pathlib
 import threading
 import types

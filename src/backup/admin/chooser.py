@@ -8,7 +8,6 @@ import logging
 import math
 import pathlib
 from collections.abc import Callable, Generator, Iterable
-from typing import TypeVar
 
 from msgspec import structs
 
@@ -28,8 +27,6 @@ from backup.restore import client_keys, fetch
 from errors import BackupError
 
 log = logging.getLogger(__name__)
-
-_T = TypeVar("_T")
 
 
 class Chooser:
@@ -64,12 +61,12 @@ class Chooser:
         self._cluster_name = cluster_name
         self._damaged = set(damaged)
 
-    def until_intact(self, attempt: Callable[[], _T]) -> _T:
+    def until_intact[T](self, attempt: Callable[[], T]) -> T:
         """Repeat a function that chooses and reads data, until it meets no new damage."""
         while True:
             try:
                 return attempt()
-            except DamagedError as error:  # noqa: PERF203 - seldom repeated
+            except DamagedError as error:
                 if error.objects <= self._damaged:
                     raise
                 log.warning("Looking for other data to use, because %s", error)

@@ -41,7 +41,7 @@ def records(listing: Listing) -> list[dict[str, Any]]:
 
 def backup_results(manifest: Manifest) -> dict[str, str]:
     """Return the action results that describe a backup."""
-    taken = datetime.datetime.fromtimestamp(manifest.taken_at, datetime.timezone.utc)
+    taken = datetime.datetime.fromtimestamp(manifest.taken_at, datetime.UTC)
     return {
         "id": manifest.id,
         "revision": str(manifest.revision),

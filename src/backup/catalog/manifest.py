@@ -257,7 +257,7 @@ def new_id(taken_at: float, generation: int, revision: int) -> str:
 
 def format_time(seconds: float) -> str:
     """Format seconds since the epoch as UTC, such as `2026-11-21T02:08:49Z`."""
-    utc = datetime.datetime.fromtimestamp(int(seconds), tz=datetime.timezone.utc)
+    utc = datetime.datetime.fromtimestamp(int(seconds), tz=datetime.UTC)
     return utc.strftime("%Y-%m-%dT%H:%M:%SZ")
 
 

@@ -228,7 +228,7 @@ class Archive:
             try:
                 self.remote.get(segment.name, path, size=size, largest=segment.max_size)
                 return segment.matches(path)
-            except RemoteError as error:  # noqa: PERF203 - twice at most
+            except RemoteError as error:
                 if error.kind is error_map.Kind.ARCHIVED:
                     return True
                 if error.kind not in _BROKEN or (first_try and not self._remote_works()):

@@ -66,7 +66,7 @@ class Revision(msgspec.Struct, frozen=True):
     at: float | None = None
 
 
-Wanted = Newest | Named | Revision
+type Wanted = Newest | Named | Revision
 
 
 def is_alias(name: object) -> bool:

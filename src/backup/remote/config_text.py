@@ -14,7 +14,7 @@ import msgspec
 
 from backup.remote.error_map import Kind, RemoteError
 
-Sections = Mapping[str, Mapping[str, str]]
+type Sections = Mapping[str, Mapping[str, str]]
 """The options of each remote, by the remote's name."""
 
 NO_SECTION = "DEFAULT"

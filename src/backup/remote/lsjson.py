@@ -13,7 +13,7 @@ from machine import untrusted
 # The archive storage classes of S3 and Azure. Google's ARCHIVE and S3's GLACIER_IR are not listed,
 # because their objects can be read directly.
 _ARCHIVE_CLASSES = ("GLACIER", "DEEP_ARCHIVE", "Archive")
-_Time = Annotated[datetime.datetime, msgspec.Meta(tz=True)]
+type _Time = Annotated[datetime.datetime, msgspec.Meta(tz=True)]
 
 
 class RemoteObject(msgspec.Struct, frozen=True):

@@ -36,10 +36,10 @@ from backup.remote.objects import Objects
 from machine import files, writeback
 from machine.waiting import Backoff
 
-Progress = Callable[[int, int], None]
+type Progress = Callable[[int, int], None]
 """Called about once a second with the bytes transferred and the total, or 0 if that is unknown."""
-_Run = Callable[[list[str]], object]
-_Download = Callable[[list[str], str], bool]
+type _Run = Callable[[list[str]], object]
+type _Download = Callable[[list[str], str], bool]
 # A download of several objects fails once this many have sent more data than the caller allows.
 _MAX_OVERSIZED = 5
 _ATTEMPTS = 4  # consecutive download attempts without progress

@@ -43,7 +43,7 @@ class FileSource(msgspec.Struct, frozen=True):
     size: int = 0
 
 
-Source = FileSource | SharedFile | RemoteBackup
+type Source = FileSource | SharedFile | RemoteBackup
 TLS = tuple[pathlib.Path, pathlib.Path, pathlib.Path]
 """The paths of a certificate, its key and the CA."""
 

@@ -39,4 +39,4 @@ def member_label(member: Member) -> str:
 
 def format_time(at: float, layout: str = "%Y-%m-%d %H:%M") -> str:
     """Return a Unix time as text in UTC. `layout` is a format for `strftime`."""
-    return f"{datetime.datetime.fromtimestamp(at, datetime.timezone.utc):{layout}} UTC"
+    return f"{datetime.datetime.fromtimestamp(at, datetime.UTC):{layout}} UTC"

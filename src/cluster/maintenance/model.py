@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import enum
 import math
-from typing import TypeAlias
 
 import msgspec
 
@@ -178,7 +177,7 @@ class DisarmNoSpace(msgspec.Struct, frozen=True):
     """Disarm the NOSPACE alarms."""
 
 
-Step: TypeAlias = Compact | Defragment | DisarmNoSpace
+type Step = Compact | Defragment | DisarmNoSpace
 
 
 class MaintenanceState(enum.Enum):

@@ -23,7 +23,7 @@ class Flag(enum.Enum):
     OUTDATED = "outdated records"
 
 
-Circumstance = Stage | Operation | Flag
+type Circumstance = Stage | Operation | Flag
 
 
 class Verdict(enum.Enum):

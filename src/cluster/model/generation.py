@@ -21,7 +21,7 @@ import enum
 import functools
 import re
 from collections.abc import Callable, Mapping
-from typing import Any, ClassVar, TypeVar
+from typing import Any, ClassVar
 
 import msgspec
 from msgspec import structs
@@ -338,7 +338,6 @@ _NUMBERS = {
     "size", "stored_size", "revision", "high", "bump", "previous_number", "number",
     "owner_wrote_at",
 }  # fmt: skip
-_D = TypeVar("_D", bound=SourceDetail)
 
 
 def _detail_type(source: Source, raw: Mapping[str, str]) -> type[SourceDetail]:
@@ -352,7 +351,7 @@ def _detail_type(source: Source, raw: Mapping[str, str]) -> type[SourceDetail]:
     return LocalFile if "path" in raw else SourceDetail
 
 
-def _build(kind: type[_D], values: Mapping[str, Any]) -> _D:
+def _build[D: SourceDetail](kind: type[D], values: Mapping[str, Any]) -> D:
     """Return an instance of `kind`, built from the `values` that match its field names."""
     return kind(**{name: values[name] for name in kind.__struct_fields__ if name in values})
 

@@ -38,7 +38,7 @@ class Step(msgspec.Struct, frozen=True):
     starts_data: ClassVar[bool] = False
 
 
-Steps = tuple[Step, ...]
+type Steps = tuple[Step, ...]
 
 
 class _Publish(Step, frozen=True):

@@ -12,8 +12,8 @@ from collections.abc import Iterable, Mapping
 
 import msgspec
 
-Version = tuple[int, int, int]
-MinorVersion = tuple[int, int]
+type Version = tuple[int, int, int]
+type MinorVersion = tuple[int, int]
 
 
 class Minor(msgspec.Struct, frozen=True):

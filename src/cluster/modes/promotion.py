@@ -28,7 +28,7 @@ from cluster.rules import restore
 
 def label(order: Order) -> str:
     """Return the text that identifies an order. It is stored in fence files: do not reword it."""
-    at = datetime.datetime.fromtimestamp(order.at, datetime.timezone.utc)
+    at = datetime.datetime.fromtimestamp(order.at, datetime.UTC)
     return f"{Fenced.STANDBY}{order.application} in model {order.model} at {at:%Y-%m-%dT%H:%M:%SZ}"
 
 

@@ -90,7 +90,7 @@ _UNBLOCKED = {
 }
 """The states that do not need the operator, by their Juju status."""
 
-Status = tuple[State, str]
+type Status = tuple[State, str]
 
 
 def describe_last_failure(state: State, withdrawn: str, committed: Generation | None) -> str:

@@ -20,7 +20,7 @@ _MIB = 1 << 20
 _GIB = 1 << 30
 _OLDEST = (3, 4)  # the first version with learners
 _BY_SNAPSHOT = "Migrate with a snapshot instead"
-_Result = tuple[bool, str]  # see `Precondition`
+type _Result = tuple[bool, str]  # see `Precondition`
 _PORT_OK = "This unit reaches every member, and they trust each other's certificates"
 
 

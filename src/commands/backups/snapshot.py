@@ -83,7 +83,7 @@ def save_snapshot(
     if not directory.is_absolute():
         raise errors.TargetError(f"target {target!r} is not an absolute path. Nothing was written")
     data_root.check_outside_data(root, directory)
-    now = datetime.datetime.now(datetime.timezone.utc)
+    now = datetime.datetime.now(datetime.UTC)
     try:
         with files.open_directory_safely(directory, create=True) as parent_fd, connect() as client:
             name = file_name or _free_name(f"etcd-{now:%Y%m%d-%H%M%S}", parent_fd)

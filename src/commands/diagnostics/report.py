@@ -65,7 +65,7 @@ def run(unit: str, target: str, since: str, more: Sections | None = None) -> Com
     seconds = _parse_since(since)
     if not directory.is_absolute():
         raise ReportError(f"target {target!r} is not an absolute path. No report was written")
-    now = datetime.datetime.now(datetime.timezone.utc)
+    now = datetime.datetime.now(datetime.UTC)
     stem = f"report-{unit.replace('/', '-')}-{now:%Y%m%d-%H%M%S}"
     try:
         with files.open_directory_safely(directory, create=True) as parent_fd:
@@ -114,7 +114,7 @@ def _collect(sections: Sections) -> tuple[dict[str, str], dict[str, str]]:
         for name, collect in phase.track(sections.items()):
             try:
                 contents[name] = collect()
-            except Exception as error:  # noqa: PERF203 - it may be the very bug to be reported
+            except Exception as error:
                 missing[name] = redaction.clean_message(f"{type(error).__name__}: {error}")
     return contents, missing
 

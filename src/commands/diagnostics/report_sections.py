@@ -15,7 +15,6 @@ import pathlib
 import re
 import time
 from collections.abc import Callable
-from typing import TypeAlias
 
 import errors
 from backup import archiver_status, keeper_files, keeper_status
@@ -37,7 +36,7 @@ from keeper.maintenance import store as maintenance_store
 from machine import journal_log, juju_exec, processes
 from tls import store
 
-Sections: TypeAlias = "dict[str, Callable[[], str]]"
+type Sections = dict[str, Callable[[], str]]
 """Maps the name of each file in the report to a function that returns its content."""
 
 JUJU_LOGS = pathlib.Path("/var/log/juju")
@@ -168,7 +167,7 @@ def _juju_log(unit: str, start: float) -> str:
         if file.seek(max(os.fstat(file.fileno()).st_size - _MAX_LOG_BYTES, 0)):
             file.readline()  # Skip the partial line in which the seek ended.
         lines = file.read().decode(errors="replace").split("\n")[-_MAX_LINES:]
-    oldest = f"{datetime.datetime.fromtimestamp(max(start, 0), datetime.timezone.utc):%F %T}"
+    oldest = f"{datetime.datetime.fromtimestamp(max(start, 0), datetime.UTC):%F %T}"
     old = [n for n, line in enumerate(lines) if _LOG_TIME.match(line) and line < oldest]
     return "\n".join(lines[old[-1] + 1 :] if old else lines)
 

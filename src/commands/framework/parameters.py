@@ -14,7 +14,7 @@ from __future__ import annotations
 import functools
 import pathlib
 from collections.abc import Iterable, Mapping
-from typing import Any, TypeAlias, cast
+from typing import Any, cast
 
 import yaml
 
@@ -22,7 +22,7 @@ import errors
 from values import lengths, options, unit_paths
 from values.invalid import InvalidValueError, quote
 
-Schema: TypeAlias = "Mapping[str, Any]"
+type Schema = Mapping[str, Any]
 
 MAX_NUMBER = 2**64 - 1  # A member's ID has 64 bits.
 _LONGEST_REPEATED = 200  # characters of a value that an error may repeat

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import importlib
 import pathlib
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 
@@ -30,9 +30,7 @@ if TYPE_CHECKING:
     from commands.framework.parameters import Schema
     from commands.framework.result import CommandResult
 
-    ActionFunction = Callable[..., CommandResult | dict[str, Any]]
-    _Action = TypeVar("_Action", bound=ActionFunction)
-    _Command = TypeVar("_Command", bound=Callable[..., CommandResult])
+    type ActionFunction = Callable[..., CommandResult | dict[str, Any]]
 
 
 class AdminCommand(msgspec.Struct, frozen=True):
@@ -118,19 +116,21 @@ def _is_full(host: Host) -> bool:
         return False
 
 
-def action(name: str) -> Callable[[_Action], _Action]:
+def action[ActionT: ActionFunction](name: str) -> Callable[[ActionT], ActionT]:
     """Register an action. Its function takes an `ActionHost`, and may return plain results."""
     if name not in actions.ACTIONS:
         raise KeyError(f"declare {name} in src/cluster/model/actions.py")
 
-    def register(function: _Action) -> _Action:
+    def register(function: ActionT) -> ActionT:
         ACTIONS[name] = function
         return function
 
     return register
 
 
-def command(action: str, usage: str, **extra: Schema) -> Callable[[_Command], _Command]:
+def command[CommandT: Callable[..., CommandResult]](
+    action: str, usage: str, **extra: Schema
+) -> Callable[[CommandT], CommandT]:
     """Register a command of `etcd-admin`.
 
     Args:
@@ -142,13 +142,15 @@ def command(action: str, usage: str, **extra: Schema) -> Callable[[_Command], _C
     path = " ".join(word for word in usage.split() if word.islower())
     positional = tuple(word.lower() for word in usage.split() if word.isupper())
 
-    def register(function: _Command) -> _Command:
+    def register(function: CommandT) -> CommandT:
         COMMANDS[path] = AdminCommand(function, action, positional, extra)
         return function
 
     return register
 
 
-def shared(name: str, usage: str) -> Callable[[_Command], _Command]:
+def shared[CommandT: Callable[..., CommandResult]](
+    name: str, usage: str
+) -> Callable[[CommandT], CommandT]:
     """Register a function as both the action `name` and a command. See `command` for `usage`."""
     return lambda function: action(name)(command(name, usage)(function))

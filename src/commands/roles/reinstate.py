@@ -86,7 +86,7 @@ def check_successors(
         for remote in remotes:
             try:
                 activity += successor.find_activity(remote, order, own)
-            except RemoteError as error:  # noqa: PERF203 - the other remote may still show it
+            except RemoteError as error:
                 found.obstacles.append(f"{name} cannot be checked: {error}")
         for each in activity:
             if each.replaced_by and each.replaced_by not in queue:

@@ -283,7 +283,7 @@ def await_reads(client: Client, url: str) -> int:
         try:
             client.health(url)
             return client.status(url).db_size
-        except errors.EtcdError:  # noqa: PERF203 - retry until the deadline
+        except errors.EtcdError:
             if time.monotonic() > until:
                 raise
             time.sleep(0.2)
@@ -300,7 +300,7 @@ def _check_members(
     for member in members:
         try:
             client.health(member.client_urls[0])
-        except errors.EtcdError as error:  # noqa: PERF203 - the message names the member
+        except errors.EtcdError as error:
             _abort(f"{member.name} cannot serve reads ({error})", done)
 
 

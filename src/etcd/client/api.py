@@ -6,7 +6,7 @@ import concurrent.futures
 import contextlib
 import ipaddress
 import time
-from typing import TYPE_CHECKING, Any, ClassVar, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar, Self
 
 from msgspec import structs
 
@@ -25,10 +25,6 @@ if TYPE_CHECKING:
     import pathlib
     from collections.abc import Callable, Iterator, Mapping, Sequence
 
-    from typing_extensions import Self
-
-
-_T = TypeVar("_T")
 
 _MAX_THREADS = 16  # for requests to several members at once
 _CHANGE_WAIT = 12.0  # seconds for which a membership change is retried
@@ -282,7 +278,7 @@ class Client:
                 header = self._catch_up(endpoint, left)
                 if header is None:
                     header = self._request_status(endpoint, left).header
-            except errors.NoQuorumError:  # noqa: PERF203 - an election may end within the timeout
+            except errors.NoQuorumError:
                 time.sleep(0.1)
             except errors.EtcdError:
                 break
@@ -753,7 +749,7 @@ class Client:
             raise
 
 
-def _retry_while_unstable(attempt: Callable[[], _T], deadline: float) -> _T:
+def _retry_while_unstable[T](attempt: Callable[[], T], deadline: float) -> T:
     """Call `attempt` and return its result, retrying for up to `deadline` seconds.
 
     It is retried only if the cluster has no leader, or if etcd rejects a membership change because

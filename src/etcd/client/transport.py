@@ -5,14 +5,13 @@ from __future__ import annotations
 import contextlib
 import time
 from collections.abc import Callable, Generator, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 import errors
 from etcd import proto
 from etcd.client import error_map, grpc_channel, https
 from tls.pem_files import TLSFiles
 
-_T = TypeVar("_T")
 _USERS_CHANGED = "revision of auth store is old"
 _USERS_CHANGED_DELAY = 0.05  # seconds before the request is sent again
 
@@ -106,7 +105,7 @@ class Transport:
             while True:
                 try:
                     return channel.call(method, request, timeout, require_leader)
-                except errors.RefusedError as error:  # noqa: PERF203 - this is a retry loop
+                except errors.RefusedError as error:
                     timeout = until - time.monotonic() - _USERS_CHANGED_DELAY
                     if _USERS_CHANGED not in error.reason or timeout <= 0:
                         raise
@@ -151,12 +150,12 @@ class Transport:
         except OSError as error:
             raise error_map.translate(endpoint, "UNAVAILABLE", str(error), timeout) from error
 
-    def failover(
+    def failover[T](
         self,
-        attempt: Callable[[str, float], _T],
+        attempt: Callable[[str, float], T],
         timeout: float | None = None,
         repeatable: bool = True,
-    ) -> _T:
+    ) -> T:
         """Call `attempt` for one endpoint after another, and return its first result.
 
         If the cluster has no leader, retry for up to half of the timeout, because an election may

@@ -39,7 +39,7 @@ class RetainedData(msgspec.Struct, frozen=True):
 
 def write_metadata(folder: pathlib.Path, stamp: Stamp | None, reason: str) -> str:
     """Record when and why `folder` is moved aside; return its new directory name."""
-    now = datetime.datetime.now(datetime.timezone.utc)
+    now = datetime.datetime.now(datetime.UTC)
     metadata = {"at": now.isoformat(timespec="seconds"), "reason": reason}
     METADATA_FILE.inside(folder).write(metadata)
     origin = f"g{stamp.generation}-{stamp.token[:8]}" if stamp else "g0-unknown"

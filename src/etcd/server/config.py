@@ -8,7 +8,7 @@ import functools
 import hashlib
 import pathlib
 import re
-from typing import Any, TypeAlias
+from typing import Any
 
 import msgspec
 from msgspec import structs
@@ -46,7 +46,7 @@ TLS_1_3_FROM = {(3, 4): (3, 4, 25), (3, 5): (3, 5, 8)}
 """The first release of 3.4 and of 3.5 that has `tls-min-version`. Later versions all have it."""
 GiB = 1024**3
 _LEASE_CHECKPOINT_GATES = ("LeaseCheckpoint=true", "LeaseCheckpointPersist=true")
-Entries: TypeAlias = "tuple[tuple[str, str | float | bool], ...]"
+type Entries = tuple[tuple[str, str | float | bool], ...]
 """Names and values for the configuration file."""
 
 

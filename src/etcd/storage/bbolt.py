@@ -25,7 +25,7 @@ import mmap
 import pathlib
 import struct
 from collections.abc import Iterator, Sequence
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, Self
 
 import msgspec
 
@@ -181,7 +181,7 @@ class File(Tree):
             self._map.close()
             raise
 
-    def __enter__(self) -> File:
+    def __enter__(self) -> Self:
         """Return the file, which is unmapped when the block exits."""
         return self
 

@@ -14,12 +14,10 @@ from __future__ import annotations
 import pathlib
 import time
 from collections.abc import Callable, Iterator
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from etcd.storage import bbolt
 from etcd.storage.bbolt import FormatError
-
-_T = TypeVar("_T")
 
 _BATCH_SIZE = 256 << 10  # bytes of pages to copy at a time, but always at least one leaf
 _TIMEOUT = 30.0  # seconds for one consistent read
@@ -34,7 +32,7 @@ class Row(NamedTuple):
     value: bytes
 
 
-def read(path: pathlib.Path, extract: Callable[[bbolt.File], _T]) -> _T:
+def read[T](path: pathlib.Path, extract: Callable[[bbolt.File], T]) -> T:
     """Call `extract` on a consistent state of the file, and return its result.
 
     If the file changes during the call, `extract` is called again.

@@ -16,6 +16,7 @@ import errno
 import pathlib
 import tempfile
 from collections.abc import Callable, Iterable, Iterator
+from typing import Self
 
 from etcd.storage import bbolt
 from etcd.storage.bbolt import FormatError
@@ -58,7 +59,7 @@ class Outline(bbolt.Tree):
                 pass
             stack.pop_all()
 
-    def __enter__(self) -> Outline:
+    def __enter__(self) -> Self:
         """Return the outline."""
         return self
 

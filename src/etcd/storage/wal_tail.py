@@ -69,7 +69,7 @@ def read(logs: Sequence[pathlib.Path], applied: int) -> Tail:
     for record in _checked_records([log for log, _ in named[max(starts, default=0) :]]):
         try:
             reader.add(record)
-        except ValueError:  # noqa: PERF203 - the checksum is right, but the content is not
+        except ValueError:
             reader.add(None)
     return reader.result()
 

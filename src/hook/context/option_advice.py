@@ -25,7 +25,7 @@ _NEED_REMOTE = (
     "recover-total-loss",
 )
 _DEFRAG = ("auto-defrag-window", "auto-defrag-free-percent", "auto-defrag-free-bytes")
-_Idle = tuple[tuple[str, ...], str]
+type _Idle = tuple[tuple[str, ...], str]
 """Some options, and why they have no effect. In the remedy, OPTIONS stands for their names."""
 
 

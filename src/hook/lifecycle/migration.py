@@ -12,7 +12,7 @@ import logging
 import os
 import pathlib
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 from msgspec import structs
@@ -39,7 +39,6 @@ log = logging.getLogger(__name__)
 _HIDING_UNITS = ("etcd-defrag.path", "etcd-defrag.service")
 _HIDING_FLAGS = ("hide", "defrag-requested", "defrag-running")  # in `files.MEMORY`
 _HIDING_LINK = pathlib.Path("/run/etcd/presented")  # systemd deletes it when etcd stops
-_Value = TypeVar("_Value")
 _OLD_CONFIG = codec.Codec(
     keeper_files.Config,
     keeper_files.FORMS,
@@ -109,7 +108,7 @@ def merge_keeper_files() -> None:
         path.unlink(missing_ok=True)
 
 
-def _read_old(name: str, decode: Callable[[bytes], _Value]) -> _Value | None:
+def _read_old[ValueT](name: str, decode: Callable[[bytes], ValueT]) -> ValueT | None:
     """Return the content of a file beside `keeper.json`, or None if it is missing or damaged."""
     try:
         return decode(keeper_files.INPUTS.path.with_name(name).read_bytes())

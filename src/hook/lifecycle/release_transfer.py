@@ -71,7 +71,7 @@ def fetch_release(node: Node, offers: Sequence[ReleaseOffer]) -> None:
     for loan in offers:
         try:
             _fetch(node, loan)
-        except (errors.InstallError, RemoteError) as error:  # noqa: PERF203
+        except (errors.InstallError, RemoteError) as error:
             log.warning("Cannot download an etcd release from %s: %s", loan.url, error)
             why = error
         else:

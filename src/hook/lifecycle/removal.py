@@ -203,7 +203,7 @@ def _retain_data(me: machine_owner.MachineOwner) -> pathlib.Path | None:
         if not files.is_mount(service.DATA_ROOT):
             files.remove(service.DATA_ROOT)
         return None
-    now = datetime.datetime.now(datetime.timezone.utc)
+    now = datetime.datetime.now(datetime.UTC)
     model = re.sub(r"[^A-Za-z0-9.-]", "-", me.model)
     target = RETAINED_DIR / f"{now:%Y%m%dT%H%M%SZ}-{me.unit.replace('/', '-')}-{model}"
     try:

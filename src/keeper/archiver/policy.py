@@ -117,7 +117,7 @@ class EndWatch(msgspec.Struct, frozen=True):
     """End the watch, because every change up to the request to stop is in the spool."""
 
 
-Step = ConfirmCaughtUp | CheckLag | Abandon | ReadFinal | FinishSegment | Read | EndWatch
+type Step = ConfirmCaughtUp | CheckLag | Abandon | ReadFinal | FinishSegment | Read | EndWatch
 
 
 def next_step(view: WatchView) -> Step:

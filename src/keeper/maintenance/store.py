@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-from typing import TypeVar
 
 from cluster.maintenance.model import MaintenanceReport
 from cluster.maintenance.retention import Timeline
@@ -11,7 +10,6 @@ from machine import codec, state_file
 from machine.state_file import StateFile
 
 log = logging.getLogger("etcd-keeper")
-_Record = TypeVar("_Record")
 
 REPORT = StateFile(
     state_file.KEEPER_DIR / "maintenance.json",
@@ -29,7 +27,7 @@ TIMELINE = StateFile(
 )
 
 
-def try_write(file: StateFile[_Record, _Record], record: _Record) -> None:
+def try_write[RecordT](file: StateFile[RecordT, RecordT], record: RecordT) -> None:
     """Write a file if possible. A full root disk must not stop the keeper from freeing space."""
     try:
         file.write(record)

@@ -16,7 +16,6 @@ import secrets
 import time
 import urllib.parse
 from collections.abc import Callable, Iterable, Mapping
-from typing import TypeVar
 
 import ops
 from msgspec import structs
@@ -40,7 +39,6 @@ from tls import ca
 from tls.ca import ClusterCAs
 
 log = logging.getLogger(__name__)
-_Record = TypeVar("_Record")
 
 # Keys in a unit's `extras`.
 _CERTIFICATES = "certificates"
@@ -204,7 +202,7 @@ class Peers:
         """
         return self._bags.set_app("state", _with_value(self.state(), key, value))
 
-    def _read_record(self, key: str, decode: Callable[[str], _Record]) -> _Record | None:
+    def _read_record[RecordT](self, key: str, decode: Callable[[str], RecordT]) -> RecordT | None:
         text = self._bags.get_app(key)
         try:
             return decode(text) if text else None

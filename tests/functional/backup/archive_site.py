@@ -1,7 +1,5 @@
 """A real etcd with signed backups and an archiver, driven through the charm's own entry points."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import time

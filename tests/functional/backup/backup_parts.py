@@ -1,7 +1,5 @@
 """Real servers for the backup tests: S3 over TLS, SFTP, Swift, etcd and a faulty proxy."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import os

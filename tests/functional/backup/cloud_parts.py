@@ -1,7 +1,5 @@
 """The manual's cloud examples, and a stand-in for the services that issue credentials."""
 
-from __future__ import annotations
-
 import contextlib
 import http.server
 import pathlib

@@ -1,7 +1,5 @@
 """Fixtures for the backup tests. Each server runs until its test module ends."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import time

@@ -1,7 +1,5 @@
 """A keeper with its files, and writes for it to back up."""
 
-from __future__ import annotations
-
 import time
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Connect to a bucket through `store_proxy`."""
 
-from __future__ import annotations
-
 import backup_parts as parts
 import store_proxy
 

@@ -1,7 +1,5 @@
 """Take one backup of a real etcd, without a keeper."""
 
-from __future__ import annotations
-
 import pathlib
 
 from backup import create, worker

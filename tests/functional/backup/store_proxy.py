@@ -3,8 +3,6 @@
 Requests are forwarded unchanged, so their signatures stay valid.
 """
 
-from __future__ import annotations
-
 import calendar
 import contextlib
 import dataclasses

@@ -1,7 +1,5 @@
 """The change archive, with a real etcd and a real S3 server."""
 
-from __future__ import annotations
-
 import datetime
 import gzip
 import hashlib
@@ -223,7 +221,7 @@ def test_truncating_and_rolling_forward_restore_the_same_data(
     plan = rolled.plan_rebuild(revision)
     assert plan.segments and scene.restored(plan) == expected
     assert scene.restored(RebuildPlan(revision, later)) == expected
-    named = datetime.datetime.fromtimestamp(at, datetime.timezone.utc).isoformat()
+    named = datetime.datetime.fromtimestamp(at, datetime.UTC).isoformat()
     found = targets.choose(scene.own, 0, named)
     assert abs(known[found.plan.revision][1] - at) <= found.uncertainty < 60
     assert found.later_revisions == later.revision - found.plan.revision

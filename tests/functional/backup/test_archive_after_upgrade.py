@@ -1,7 +1,5 @@
 """The bundled etcd verifies and restores an archive that a distribution's etcd wrote."""
 
-from __future__ import annotations
-
 import contextlib
 
 import archive_site

@@ -1,7 +1,5 @@
 """Point-in-time restores and automatic recovery keep authentication, users and roles."""
 
-from __future__ import annotations
-
 import time
 from typing import TYPE_CHECKING
 

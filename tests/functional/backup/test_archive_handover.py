@@ -1,7 +1,5 @@
 """Only one of two keepers archives, with a real cluster and real archivers."""
 
-from __future__ import annotations
-
 import contextlib
 
 import backup_parts

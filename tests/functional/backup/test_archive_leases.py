@@ -1,7 +1,5 @@
 """Restored leases have their real TTL, or a guess that the operator is warned of."""
 
-from __future__ import annotations
-
 import collections
 import concurrent.futures
 import gzip

@@ -1,7 +1,5 @@
 """The last writes of a cluster reach the archive, however the archiver or the cluster stops."""
 
-from __future__ import annotations
-
 import os
 import pathlib
 import re

@@ -1,7 +1,5 @@
 """Automatic defragmentation and recovery from NOSPACE, with real etcd and a keeper per member."""
 
-from __future__ import annotations
-
 import contextlib
 import signal
 import time

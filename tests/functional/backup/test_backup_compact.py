@@ -1,7 +1,5 @@
 """Backups without free pages are smaller, and hold the same data at every revision."""
 
-from __future__ import annotations
-
 import os
 import time
 

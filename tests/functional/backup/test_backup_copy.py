@@ -1,7 +1,5 @@
 """Copies of verified backups on a secondary remote, while either remote fails."""
 
-from __future__ import annotations
-
 import time
 
 import backup_parts as parts

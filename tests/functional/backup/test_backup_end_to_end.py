@@ -1,7 +1,5 @@
 """Backups end to end: take, upload, list, fetch and verify, also with damaged objects."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os
@@ -554,7 +552,7 @@ def eventually(fetch):
     while True:
         try:
             return fetch()
-        except RemoteError:  # noqa: PERF203 - until it works
+        except RemoteError:
             if time.monotonic() > until:
                 raise
             time.sleep(0.2)

@@ -1,7 +1,5 @@
 """Backups continue under a NOSPACE alarm, when etcd accepts no writes and grants no leases."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """The backup scheduler on real clusters, one step at a time."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import threading

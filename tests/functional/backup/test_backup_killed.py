@@ -1,7 +1,5 @@
 """After a keeper is killed at any stage, the next one works and cleans up."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import os

@@ -1,7 +1,5 @@
 """Pinned backups on an S3 server, while a keeper prunes the others."""
 
-from __future__ import annotations
-
 import pytest
 from keeper_unit import Unit, write
 from single_backup import reach

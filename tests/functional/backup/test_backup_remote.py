@@ -1,7 +1,5 @@
 """`Remote` against real servers: an S3 server over TLS, a crypt remote, a local folder."""
 
-from __future__ import annotations
-
 import glob
 import http.server
 import os

@@ -1,7 +1,5 @@
 """The keeper's configuration and the unit's status as the selected remote changes."""
 
-from __future__ import annotations
-
 import pathlib
 
 import pytest

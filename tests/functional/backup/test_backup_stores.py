@@ -1,7 +1,5 @@
 """Stores with opaque ETags (not MD5 hashes), object lock, refused deletes or a wrong clock."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 from unittest import mock
 

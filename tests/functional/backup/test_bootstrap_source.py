@@ -1,7 +1,5 @@
 """Which data an application without any data starts from, given the backups on a real remote."""
 
-from __future__ import annotations
-
 import pathlib
 import subprocess
 import time

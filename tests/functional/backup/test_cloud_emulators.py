@@ -3,8 +3,6 @@
 Each example has a key, so rclone never asks a metadata service.
 """
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """A real rclone reads rclone-conf as the charm does, and trusts the secret's CA."""
 
-from __future__ import annotations
-
 import json
 import textwrap
 

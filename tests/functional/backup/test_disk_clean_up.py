@@ -1,7 +1,5 @@
 """The clean-up of a real member's history and write-ahead log when its disk is small."""
 
-from __future__ import annotations
-
 import pathlib
 import signal
 import time

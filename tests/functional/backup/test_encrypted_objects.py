@@ -1,7 +1,5 @@
 """With `backup-passphrase`, a real rclone and S3 server show callers one readable folder."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 

@@ -1,7 +1,5 @@
 """A client that never compacts keeps writing to a real member with a small room."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import os

@@ -1,7 +1,5 @@
 """The archive of a busy cluster has no gap after its first backup."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 

@@ -1,7 +1,5 @@
 """A local S3 server that returns malformed listings and oversized objects."""
 
-from __future__ import annotations
-
 import contextlib
 import http.server
 import threading

@@ -1,7 +1,5 @@
 """What retention keeps after a restore, with a real keeper, etcd and rclone."""
 
-from __future__ import annotations
-
 import contextlib
 
 import backup_parts as parts

@@ -1,7 +1,5 @@
 """The last writes of a cluster whose units are all removed, with real etcd and rclone."""
 
-from __future__ import annotations
-
 import logging
 import time
 

@@ -1,7 +1,5 @@
 """A real cluster is compared with the last write of a real backup and a real segment."""
 
-from __future__ import annotations
-
 import archive_site
 import pytest
 

@@ -1,7 +1,5 @@
 """The keeper's task for local snapshots, with a real etcd."""
 
-from __future__ import annotations
-
 import pathlib
 import shutil
 import tempfile

@@ -1,7 +1,5 @@
 """The guide to a locked bucket works on a real MinIO, after a stolen key has destroyed it all."""
 
-from __future__ import annotations
-
 import datetime
 
 import archive_site
@@ -71,7 +69,7 @@ def test_archive_is_restored_from_before_an_attack(store, authority, tmp_path, p
             site.wait_archived(revision := site.online.put("/key", "value"))
     finally:
         site.close()
-    before = datetime.datetime.now(datetime.timezone.utc).isoformat()
+    before = datetime.datetime.now(datetime.UTC).isoformat()
     store.attack(config.read_text())
     assert connect().list() == ()
 

@@ -1,7 +1,5 @@
 """`restore`, automatic recovery, a standby and `undelete` agree, with a real etcd and rclone."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import shlex

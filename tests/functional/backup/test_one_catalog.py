@@ -1,7 +1,5 @@
 """Every command that takes a backup, with a real local snapshot, in each state of the remote."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import json

@@ -1,7 +1,5 @@
 """Backups of a real etcd while `backup-passphrase` is set, changed, mistyped and lost."""
 
-from __future__ import annotations
-
 import os
 import pathlib
 import re

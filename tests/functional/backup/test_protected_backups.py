@@ -1,7 +1,5 @@
 """A keeper on an S3 store that forbids overwriting, or that loses backups."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 

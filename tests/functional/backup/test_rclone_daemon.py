@@ -1,7 +1,5 @@
 """Uploads through the rclone daemon, against real servers."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import os

@@ -1,7 +1,5 @@
 """A second application follows the guide for total loss while production runs."""
 
-from __future__ import annotations
-
 import contextlib
 import pathlib
 import time

@@ -1,7 +1,5 @@
 """`undelete overwrite=true` with a real etcd."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import time

@@ -3,8 +3,6 @@
 Every remote with `env_auth` has its metadata service and its STS on loopback.
 """
 
-from __future__ import annotations
-
 import json
 
 import backup_parts as parts

@@ -1,7 +1,5 @@
 """Applications that share a folder, or leave one, with real etcd and rclone."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import time

@@ -1,7 +1,5 @@
 """A rate-limited snapshot of a real member does not make that member run out of room."""
 
-from __future__ import annotations
-
 import concurrent.futures
 import time
 

@@ -1,7 +1,5 @@
 """What changes on a primary after the export reaches its standby through a real remote."""
 
-from __future__ import annotations
-
 import time
 
 import archive_site

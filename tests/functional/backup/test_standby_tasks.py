@@ -1,7 +1,5 @@
 """A standby follows a real etcd's folder, and reports each fault in that folder."""
 
-from __future__ import annotations
-
 import os
 import pathlib
 import socket

@@ -1,7 +1,5 @@
 """Stores that fail or restrict requests, with the rclone that Ubuntu ships and with the latest."""
 
-from __future__ import annotations
-
 import os
 import time
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """`reinstate` judges from a real remote whether the promoted application still runs."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

@@ -1,7 +1,5 @@
 """`undelete` with a real etcd, and with the real archiver where the test needs it."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import os

@@ -1,7 +1,5 @@
 """Undeleting a namespace and reverting objects, with a real Kubernetes control plane."""
 
-from __future__ import annotations
-
 import itertools
 import time
 

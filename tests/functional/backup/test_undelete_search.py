@@ -1,7 +1,5 @@
 """`undelete` without a point in time: real etcd, archiver, backups and local snapshots."""
 
-from __future__ import annotations
-
 import random
 import select
 import shlex

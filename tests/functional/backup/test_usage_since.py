@@ -1,7 +1,5 @@
 """`usage since=` with a real etcd, and its archive, backups and users."""
 
-from __future__ import annotations
-
 import time
 
 import archive_site

@@ -1,7 +1,5 @@
 """A wrong `cluster-name` is answered with the folders that have backups."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

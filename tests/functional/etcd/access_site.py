@@ -4,8 +4,6 @@ Juju is `ops.testing`. The planner loop and systemd are left out: `Site.settle` 
 members itself when their trusted CAs have changed, and applies the planner's rule for rotations.
 """
 
-from __future__ import annotations
-
 import functools
 import json
 import tarfile

@@ -1,7 +1,5 @@
 """Turn a cluster's metrics over time into input for promtool, and check which alerts fire."""
 
-from __future__ import annotations
-
 import dataclasses
 import pathlib
 import subprocess

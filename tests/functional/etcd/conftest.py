@@ -1,7 +1,5 @@
 """Every test here runs once for each etcd that was found; `make test` uses only the newest."""
 
-from __future__ import annotations
-
 import pathlib
 
 import etcd_cluster

@@ -1,7 +1,5 @@
 """Real etcd members on loopback with TLS, without systemd."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import random
@@ -141,7 +139,7 @@ class Cluster:
                 for endpoint in client.endpoints:
                     client.health(endpoint)
                 return
-            except errors.EtcdError:  # noqa: PERF203 - until it works
+            except errors.EtcdError:
                 if time.monotonic() > until:
                     raise
                 time.sleep(0.1)
@@ -184,7 +182,7 @@ def promote(client: Client, member_id: int) -> None:
         try:
             client.promote(member_id)
             return
-        except (errors.NotInSyncError, errors.UnhealthyError):  # noqa: PERF203 - until it works
+        except errors.NotInSyncError, errors.UnhealthyError:
             if time.monotonic() > until:
                 raise
             time.sleep(0.1)

@@ -1,7 +1,5 @@
 """Build the keeper's inputs for a real member."""
 
-from __future__ import annotations
-
 from support import keeper_config
 
 

@@ -1,7 +1,5 @@
 """Faults that leave a real etcd member running: diverged data and a blocked log."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """Run commands as an unprivileged user, to test what that user is allowed to do."""
 
-from __future__ import annotations
-
 import pwd
 import subprocess
 

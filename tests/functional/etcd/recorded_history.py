@@ -1,7 +1,5 @@
 """Make random writes to a member, and record its keys, snapshots and watch responses."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import pathlib

@@ -1,7 +1,5 @@
 """Real members that were restored from one snapshot, and a probe of their client ports."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 import time

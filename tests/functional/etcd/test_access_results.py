@@ -1,7 +1,5 @@
 """What `generate-client-certificates` reports is what the holder can do, on a real etcd."""
 
-from __future__ import annotations
-
 import json
 import time
 

@@ -1,7 +1,5 @@
 """The messages that a real Alertmanager sends for the charm's alerts."""
 
-from __future__ import annotations
-
 import pathlib
 import re
 

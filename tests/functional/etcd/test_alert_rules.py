@@ -1,7 +1,5 @@
 """Evaluates the alert rules with promtool against the metrics that keepers export."""
 
-from __future__ import annotations
-
 import dataclasses
 import subprocess
 

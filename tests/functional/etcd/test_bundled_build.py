@@ -1,7 +1,5 @@
 """The bundled programs say what they were built from."""
 
-from __future__ import annotations
-
 import subprocess
 
 import pytest

@@ -1,7 +1,5 @@
 """The bundled releases take over from the distributions' etcd: its members and its backups."""
 
-from __future__ import annotations
-
 import contextlib
 import pathlib
 import time

@@ -1,7 +1,5 @@
 """Evaluates the alerts about what clients see with promtool, on etcd's own metrics."""
 
-from __future__ import annotations
-
 import pytest
 from alert_scenarios import BEFORE, MINUTES, firing
 

@@ -1,7 +1,5 @@
 """The `etcd-client` endpoint, on a real etcd."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import uuid

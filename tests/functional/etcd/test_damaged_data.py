@@ -1,7 +1,5 @@
 """Real members with a damaged write-ahead log, or with a disk restored to an older state."""
 
-from __future__ import annotations
-
 import shutil
 import signal
 

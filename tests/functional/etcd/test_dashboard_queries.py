@@ -1,7 +1,5 @@
 """What the dashboard shows for the metrics that keepers export, according to promtool."""
 
-from __future__ import annotations
-
 import dataclasses
 import itertools
 import math

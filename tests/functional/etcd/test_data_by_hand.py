@@ -1,7 +1,5 @@
 """What the charm and its start check make of data that an operator changed with `etcdutl`."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 

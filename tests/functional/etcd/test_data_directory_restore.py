@@ -1,7 +1,5 @@
 """A restore from a copied data directory includes the writes that only its WAL has."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import select

@@ -1,7 +1,5 @@
 """Which TLS versions and cipher suites a real etcd accepts from `openssl s_client`."""
 
-from __future__ import annotations
-
 import subprocess
 
 import pytest

@@ -1,7 +1,5 @@
 """`Client` and `Election` against real etcd."""
 
-from __future__ import annotations
-
 import time
 
 import etcd_cluster

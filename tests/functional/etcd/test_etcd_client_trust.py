@@ -1,7 +1,5 @@
 """Which clients etcd trusts when an external CA signs the server certificates."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import json

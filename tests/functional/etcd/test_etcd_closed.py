@@ -1,7 +1,5 @@
 """Restored members with client access blocked, tested with real handshakes and a real quorum."""
 
-from __future__ import annotations
-
 import json
 import ssl
 import subprocess

@@ -1,7 +1,5 @@
 """Compaction and defragmentation of real members."""
 
-from __future__ import annotations
-
 import contextlib
 
 import pytest

@@ -1,7 +1,5 @@
 """Detecting a member that looks healthy but cannot connect to its peers."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import time

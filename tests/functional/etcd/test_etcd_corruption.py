@@ -1,7 +1,5 @@
 """Identifying corrupt members, by altering the database file of a running etcd."""
 
-from __future__ import annotations
-
 import pytest
 from member_faults import VALUE, corrupt_value
 

@@ -1,7 +1,5 @@
 """Real members' data directories: inspection, snapshots, restores, salvage and exit reasons."""
 
-from __future__ import annotations
-
 import contextlib
 import pathlib
 import random

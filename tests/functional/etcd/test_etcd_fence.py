@@ -1,7 +1,5 @@
 """Fencing with real members, whose peer certificates name their generation."""
 
-from __future__ import annotations
-
 import functools
 import json
 import pathlib

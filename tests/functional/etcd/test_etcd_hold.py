@@ -1,7 +1,5 @@
 """Restored members reject clients until unblocked, which needs no restart."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import ssl

@@ -1,7 +1,5 @@
 """The exporter with a real etcd: what it serves, and to whom."""
 
-from __future__ import annotations
-
 import http.client
 import re
 import socket

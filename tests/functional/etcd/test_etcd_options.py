@@ -1,7 +1,5 @@
 """A real etcd accepts every rendered option, including at its limits."""
 
-from __future__ import annotations
-
 import base64
 import http.client
 import json

@@ -3,8 +3,6 @@
 The user `nobody` stands for etcd's user, and acts in separate processes.
 """
 
-from __future__ import annotations
-
 import os
 import pathlib
 import shutil

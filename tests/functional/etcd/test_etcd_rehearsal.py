@@ -1,7 +1,5 @@
 """Dry runs of real releases on a copy of a running member's data."""
 
-from __future__ import annotations
-
 import contextlib
 import pathlib
 import time

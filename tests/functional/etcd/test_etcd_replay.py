@@ -1,7 +1,5 @@
 """Point-in-time replay of a random history reproduces what etcd held at each revision."""
 
-from __future__ import annotations
-
 import os
 import shutil
 

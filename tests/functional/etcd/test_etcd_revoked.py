@@ -1,7 +1,5 @@
 """A running etcd rejects the certificates that are listed in its CRL."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import socket

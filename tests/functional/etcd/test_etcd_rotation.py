@@ -4,8 +4,6 @@ The units manage certificates with the charm's code, and its planner ends each s
 record stands in for Juju.
 """
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 import threading

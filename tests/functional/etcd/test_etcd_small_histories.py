@@ -1,7 +1,5 @@
 """Replayed snapshots of short histories match etcd's hash, and altered archives do not."""
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 import struct

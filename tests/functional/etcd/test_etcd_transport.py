@@ -1,7 +1,5 @@
 """The client's gRPC transport against real etcd: reconnection, timeouts, TLS and processes."""
 
-from __future__ import annotations
-
 import datetime
 import pathlib
 import shutil
@@ -179,7 +177,7 @@ def test_intermediate_ca_is_trusted_without_its_root(cluster, tmp_path, make_key
     root = serialization.load_pem_private_key(ca.CA.create("root").key, None)
 
     def sign(subject, public_key, issuer, signer, extension) -> bytes:
-        now, day = datetime.datetime.now(datetime.timezone.utc), datetime.timedelta(days=1)
+        now, day = datetime.datetime.now(datetime.UTC), datetime.timedelta(days=1)
         builder = x509.CertificateBuilder(issuer, subject, public_key, 1, now - day, now + day)
         digest = None if isinstance(signer, ed25519.Ed25519PrivateKey) else hashes.SHA256()
         signed = builder.add_extension(extension, critical=False).sign(signer, digest)

@@ -1,7 +1,5 @@
 """The charm starts a temporary etcd with a configuration before it installs that configuration."""
 
-from __future__ import annotations
-
 import os
 import secrets
 import socket

@@ -1,7 +1,5 @@
 """The cluster monitor with real members: which changes trigger a hook."""
 
-from __future__ import annotations
-
 import itertools
 import signal
 import time

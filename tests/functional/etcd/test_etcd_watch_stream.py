@@ -1,7 +1,5 @@
 """The watch stream against real etcd: what it delivers, and each way in which it ends."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import os

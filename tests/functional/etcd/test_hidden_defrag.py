@@ -3,8 +3,6 @@
 These tests leave the host's firewall alone. `test_hiding_rule.py` tests the rule.
 """
 
-from __future__ import annotations
-
 import concurrent.futures
 import contextlib
 import shutil

@@ -4,8 +4,6 @@ Each scenario runs this file as root of a new user and network namespace. That r
 privileges than in an unprivileged container, and cannot touch the host's firewall.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import pathlib

@@ -1,7 +1,5 @@
 """A restore in place gives the same data directory as `etcdutl snapshot restore`."""
 
-from __future__ import annotations
-
 import functools
 import os
 import shutil

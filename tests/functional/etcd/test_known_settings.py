@@ -1,7 +1,5 @@
 """`extra-settings` with a real etcd: which names it knows, and that it applies them."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

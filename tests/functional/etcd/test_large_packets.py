@@ -1,7 +1,5 @@
 """The probe for lost packets, against a real peer port behind a relay on loopback."""
 
-from __future__ import annotations
-
 import contextlib
 import select
 import signal

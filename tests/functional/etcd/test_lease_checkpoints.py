@@ -1,7 +1,5 @@
 """With `lease-checkpoints`, a new raft leader does not give a lease its full time again."""
 
-from __future__ import annotations
-
 import json
 import time
 

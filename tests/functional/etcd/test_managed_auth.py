@@ -1,7 +1,5 @@
 """Authentication that the charm manages, on a real etcd."""
 
-from __future__ import annotations
-
 import concurrent.futures
 import contextlib
 import http.client

@@ -1,7 +1,5 @@
 """Detecting diverged and hung members of a real cluster."""
 
-from __future__ import annotations
-
 import concurrent.futures
 import threading
 

@@ -1,7 +1,5 @@
 """A backup from a newer minor version, after a downgrade or on a standby that is behind."""
 
-from __future__ import annotations
-
 import contextlib
 
 import etcd_cluster

@@ -1,7 +1,5 @@
 """What the charm finds out about a running cluster before it takes that cluster over."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcd.admin import old_cluster

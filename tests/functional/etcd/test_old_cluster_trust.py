@@ -1,7 +1,5 @@
 """A real old member accepts the certificates that a unit makes from the operator's secret."""
 
-from __future__ import annotations
-
 import datetime
 import subprocess
 
@@ -26,7 +24,7 @@ HOST = "127.0.0.1"
 
 def create_ca(name: str, parent: tuple[str, CA] | None = None) -> CA:
     key, day = ca.new_key(KeyType.EC), datetime.timedelta(days=1)
-    now = datetime.datetime.now(datetime.timezone.utc)
+    now = datetime.datetime.now(datetime.UTC)
     issuer, signer = (parent[0], parent[1].signing_key()) if parent else (name, key)
     extensions = [(x509.BasicConstraints(ca=True, path_length=None), True)]
     names, period = (ca.subject(name), ca.subject(issuer)), (now - day, now + day)

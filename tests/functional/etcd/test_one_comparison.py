@@ -1,7 +1,5 @@
 """A backup's comparison with the members, and the checks that reuse it or are overdue."""
 
-from __future__ import annotations
-
 import functools
 import os
 import re

@@ -1,7 +1,5 @@
 """A member that bootstraps again on an empty disk starts a twin: a cluster with the same ID."""
 
-from __future__ import annotations
-
 import shutil
 import signal
 import types

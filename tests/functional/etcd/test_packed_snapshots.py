@@ -1,7 +1,5 @@
 """Packed snapshots from a real etcd go through the real unpacker, verification and restore."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import json

@@ -3,8 +3,6 @@
 A member that listens on another port than it advertises can connect, but cannot be reached.
 """
 
-from __future__ import annotations
-
 import time
 
 import etcd_cluster

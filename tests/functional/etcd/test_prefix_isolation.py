@@ -4,8 +4,6 @@ The requests are encoded by hand. A protobuf library omits an empty `range_end`,
 3.6.18 treated an empty one differently from a missing one.
 """
 
-from __future__ import annotations
-
 import contextlib
 
 import access_site

@@ -1,7 +1,5 @@
 """Operations on a real etcd report their phases, with the amounts done."""
 
-from __future__ import annotations
-
 import contextlib
 
 import pytest

@@ -1,7 +1,5 @@
 """The proof suite's checker, run on histories recorded from a real etcd."""
 
-from __future__ import annotations
-
 import dataclasses
 import pathlib
 import signal

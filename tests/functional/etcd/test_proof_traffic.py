@@ -1,7 +1,5 @@
 """The proof suite's traffic against real etcd: what it records, and how it recovers."""
 
-from __future__ import annotations
-
 import signal
 import time
 from typing import TYPE_CHECKING, Any

@@ -1,7 +1,5 @@
 """A follower that receives the raft leader's database between two polls of its keeper."""
 
-from __future__ import annotations
-
 import member_faults
 import pytest
 

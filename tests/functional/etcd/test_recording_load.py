@@ -1,7 +1,5 @@
 """The integration tests' load generator detects lost and altered writes."""
 
-from __future__ import annotations
-
 import signal
 import time
 

@@ -1,7 +1,5 @@
 """Redaction removes all keys and values from the debug log of a real etcd."""
 
-from __future__ import annotations
-
 import base64
 
 from commands.diagnostics import redaction

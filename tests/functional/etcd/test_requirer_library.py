@@ -5,8 +5,6 @@ Juju 3.6, it delivers no `secret-changed` across models. Within a model it deliv
 after `relation-changed`, and only if the requirer has not refreshed the secret by then.
 """
 
-from __future__ import annotations
-
 import importlib.util
 import json
 import pathlib

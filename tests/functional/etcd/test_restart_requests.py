@@ -1,7 +1,5 @@
 """The actions that request a rolling restart, on a real etcd."""
 
-from __future__ import annotations
-
 import access_site
 import pytest
 from cryptography import x509

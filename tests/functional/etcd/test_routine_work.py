@@ -1,7 +1,5 @@
 """Routine work hashes copies, and never asks a serving member to scan its database."""
 
-from __future__ import annotations
-
 import os
 import random
 

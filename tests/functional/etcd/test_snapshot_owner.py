@@ -1,7 +1,5 @@
 """Writing snapshots as root into a directory that another user controls."""
 
-from __future__ import annotations
-
 import os
 import pathlib
 import shutil

@@ -1,7 +1,5 @@
 """What the charm observes when a real member fails, and the status that it then sets."""
 
-from __future__ import annotations
-
 import os
 import signal
 

@@ -1,7 +1,5 @@
 """A unit's upgrade steps, on real members whose data has a history that etcd 3.6 rejects."""
 
-from __future__ import annotations
-
 import contextlib
 import pathlib
 import subprocess

@@ -1,7 +1,5 @@
 """`usage` on the database of a real member."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import threading

@@ -4,8 +4,6 @@ The databags are kept in the JSON file `$HOOKTOOL_STATE`. As in Juju, `relation-
 the given keys, and an empty value deletes its key.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import pathlib

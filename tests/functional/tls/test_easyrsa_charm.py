@@ -1,7 +1,5 @@
 """The easyrsa test charm with the real easy-rsa. Only the hook tools are fakes."""
 
-from __future__ import annotations
-
 import json
 import pathlib
 import ssl

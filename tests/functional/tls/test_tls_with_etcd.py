@@ -1,7 +1,5 @@
 """The charm's certificates, and their replacement, with a real etcd on loopback."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import pathlib

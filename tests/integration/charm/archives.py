@@ -1,7 +1,5 @@
 """Read the archiver's status from the units while it runs."""
 
-from __future__ import annotations
-
 import json
 import time
 

@@ -1,7 +1,5 @@
 """Clients that know only the load balancer's address, and a view of its pool."""
 
-from __future__ import annotations
-
 import contextlib
 import csv
 import dataclasses
@@ -135,7 +133,7 @@ class Traffic:
         while True:
             try:
                 put(key)
-            except errors.EtcdError as error:  # noqa: PERF203 - this is a retry loop
+            except errors.EtcdError as error:
                 self.retried.append(f"{time.strftime('%H:%M:%S')} {error}")
                 if time.monotonic() - began > REQUEST_TIMEOUT:
                     self.failed.append(self.retried[-1])

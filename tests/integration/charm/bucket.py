@@ -1,7 +1,5 @@
 """Serve an S3 bucket from a machine in the model, and send an application's backups to it."""
 
-from __future__ import annotations
-
 import pathlib
 import shutil
 import sys

@@ -1,7 +1,5 @@
 """Deploy the repository's bundle, with test charms instead of the charms from Charmhub."""
 
-from __future__ import annotations
-
 import pathlib
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Check which clients a cluster trusts."""
 
-from __future__ import annotations
-
 import json
 import ssl
 import urllib.request

@@ -1,7 +1,5 @@
 """Inspect and control a deployed etcd application through Juju and etcdctl."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import json

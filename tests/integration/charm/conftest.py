@@ -1,7 +1,5 @@
 """Decide which test files may run on the host at the same time."""
 
-from __future__ import annotations
-
 import fcntl
 import pathlib
 from typing import TYPE_CHECKING

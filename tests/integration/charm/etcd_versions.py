@@ -1,7 +1,5 @@
 """The bundled etcd's version, and machines whose distribution has etcd 3.4."""
 
-from __future__ import annotations
-
 import itertools
 
 import pytest

@@ -1,7 +1,5 @@
 """What an operator may see of an application on which nothing goes wrong."""
 
-from __future__ import annotations
-
 import json
 import re
 

@@ -1,7 +1,5 @@
 """Find the etcd 3.4 that a test runs on the host, and see whether it listens."""
 
-from __future__ import annotations
-
 import pathlib
 import shutil
 import socket

@@ -1,7 +1,5 @@
 """How much data makes a database large, and a command that shows whether etcd restarted."""
 
-from __future__ import annotations
-
 from cluster.maintenance import blocking
 
 MIB = 1 << 20

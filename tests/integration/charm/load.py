@@ -1,7 +1,5 @@
 """Clients that write continuously, and record every write that etcd acknowledged."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import itertools

@@ -1,7 +1,5 @@
 """Makes a hidden member's defragmentation last as long as a test needs."""
 
-from __future__ import annotations
-
 import contextlib
 import shlex
 import uuid

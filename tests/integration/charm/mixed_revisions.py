@@ -1,7 +1,5 @@
 """Run a released revision on some units and the current one on the others."""
 
-from __future__ import annotations
-
 import pathlib
 import zipfile
 

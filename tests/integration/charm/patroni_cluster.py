@@ -1,7 +1,5 @@
 """A real Patroni cluster of two PostgreSQL servers, on this host's loopback interface."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import pathlib

@@ -1,7 +1,5 @@
 """An etcd cluster that no charm manages, with an RSA CA and files laid out as kubeadm does."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import json

@@ -1,7 +1,5 @@
 """Configure a Prometheus to scrape applications with the files that they issue."""
 
-from __future__ import annotations
-
 import pathlib
 
 import yaml

@@ -9,8 +9,6 @@ Every `bash` block of a page runs in order. An HTML comment directly above a blo
     <!-- test: healthy COUNT -->    first wait until COUNT units are healthy
 """
 
-from __future__ import annotations
-
 import os
 import pathlib
 import re

@@ -1,7 +1,5 @@
 """Build etcd release tarballs from local binaries, and attach them as a resource."""
 
-from __future__ import annotations
-
 import io
 import pathlib
 import tarfile

@@ -1,7 +1,5 @@
 """Charms packed from released commits, and the checks to run after a refresh from one of them."""
 
-from __future__ import annotations
-
 import hashlib
 import io
 import os

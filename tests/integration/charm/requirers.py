@@ -1,7 +1,5 @@
 """Drive the test charms that use etcd through a client relation."""
 
-from __future__ import annotations
-
 import pathlib
 
 import requirers

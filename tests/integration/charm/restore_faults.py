@@ -1,7 +1,5 @@
 """Hold up or spoil a restore on one unit, and check what clients can do meanwhile."""
 
-from __future__ import annotations
-
 from cluster_under_test import ETCDCTL, Cluster, eventually
 
 UNITS = 3

@@ -1,7 +1,5 @@
 """Wait for a unit's local snapshots, and restore them."""
 
-from __future__ import annotations
-
 import json
 
 from cluster_under_test import Cluster, eventually

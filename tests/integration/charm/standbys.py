@@ -1,7 +1,5 @@
 """Deploy a standby in the model of its primary."""
 
-from __future__ import annotations
-
 import pathlib
 
 import bucket

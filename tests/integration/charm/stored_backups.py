@@ -1,7 +1,5 @@
 """List the files that a cluster has stored in the test bucket, and restore from them."""
 
-from __future__ import annotations
-
 import bucket
 from cluster_under_test import Cluster, eventually
 

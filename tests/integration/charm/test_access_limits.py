@@ -1,7 +1,5 @@
 """A certificate can do what its result says, also after a restore. The tests run in order."""
 
-from __future__ import annotations
-
 import pathlib
 
 import pytest

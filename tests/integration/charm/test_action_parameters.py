@@ -1,7 +1,5 @@
 """Parameters reach the packed charm and etcd-admin as actions.yaml declares them."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

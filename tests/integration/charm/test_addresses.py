@@ -1,7 +1,5 @@
 """Address changes, IPv6 and network spaces, with clients that record acknowledged writes."""
 
-from __future__ import annotations
-
 import json
 import pathlib
 import socket

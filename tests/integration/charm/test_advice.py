@@ -1,7 +1,5 @@
 """An operator who types what the charm advises, or makes a slip, gets to the right result."""
 
-from __future__ import annotations
-
 import re
 import shlex
 

@@ -3,8 +3,6 @@
 The tests build on each other. Mounts and firewalls change only inside the model's machines.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 

@@ -3,8 +3,6 @@
 The tests continue each other, in order. `test_standby.py` runs the table's `promote`.
 """
 
-from __future__ import annotations
-
 import json
 
 import pytest

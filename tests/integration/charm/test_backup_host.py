@@ -1,7 +1,5 @@
 """Backups and restores on a machine with a share, a hardened data root or a firewall."""
 
-from __future__ import annotations
-
 import secrets
 
 import pytest

@@ -3,8 +3,6 @@
 The tests share one unit, and each uses a folder of its own. The last test adds two more units.
 """
 
-from __future__ import annotations
-
 import json
 
 import bucket

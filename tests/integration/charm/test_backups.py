@@ -1,7 +1,5 @@
 """Scheduled backups to a real S3 server in the model, and their verification and restore."""
 
-from __future__ import annotations
-
 import json
 
 import bucket

@@ -1,7 +1,5 @@
 """Invalid certificates and resources block the unit with a short message, and change nothing."""
 
-from __future__ import annotations
-
 import pathlib
 
 import pytest

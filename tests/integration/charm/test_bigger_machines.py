@@ -1,7 +1,5 @@
 """The guide to bigger machines works as it is written, while clients write."""
 
-from __future__ import annotations
-
 import pytest
 from cluster_under_test import Cluster
 from reader import Shell, follow

@@ -1,7 +1,5 @@
 """Bootstrapping forms exactly one cluster, with any number of units and despite partitions."""
 
-from __future__ import annotations
-
 import pytest
 from cluster_under_test import Cluster, chaos, eventually
 

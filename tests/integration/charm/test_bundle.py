@@ -3,8 +3,6 @@
 test_stable_address.py deploys the other overlay.
 """
 
-from __future__ import annotations
-
 import hashlib
 import pathlib
 import shutil

@@ -1,7 +1,5 @@
 """The bundled etcd releases: damaged ones, refreshes, and the move from a package."""
 
-from __future__ import annotations
-
 import concurrent.futures
 import contextlib
 import itertools

@@ -1,7 +1,5 @@
 """Rotation of the cluster's peer CA and client CA while clients write through every member."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import pytest

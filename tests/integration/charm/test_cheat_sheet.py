@@ -1,7 +1,5 @@
 """The production checklist, the cheat sheet and the Kubernetes flags work on one deployment."""
 
-from __future__ import annotations
-
 import pathlib
 import re
 

@@ -3,8 +3,6 @@
 The tests share one application and run in order: it starts with one unit and grows to three.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

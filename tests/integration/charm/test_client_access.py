@@ -1,7 +1,5 @@
 """Applications on `etcd-client`, in both versions of the interface. The tests run in order."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 from typing import TYPE_CHECKING

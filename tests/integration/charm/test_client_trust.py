@@ -1,7 +1,5 @@
 """Client trust and client credentials on clusters that the first release deployed."""
 
-from __future__ import annotations
-
 import calendar
 import json
 import pathlib

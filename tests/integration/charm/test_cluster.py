@@ -1,7 +1,5 @@
 """Everyday operations on one deployment of three units and EasyRSA."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import pathlib

@@ -4,8 +4,6 @@ Each test here adds its time to every run of `make test`. Details and unusual ca
 other files of this folder, which `make integration` runs.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

@@ -3,8 +3,6 @@
 test_refresh.py refreshes three units from every release, with backups and clients.
 """
 
-from __future__ import annotations
-
 import pathlib
 
 import release

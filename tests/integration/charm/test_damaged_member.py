@@ -1,7 +1,5 @@
 """Members whose data is damaged or was replaced by an older copy, on real machines."""
 
-from __future__ import annotations
-
 import pathlib
 
 import pytest

@@ -1,7 +1,5 @@
 """The dashboard and the alerts of a busy cluster with a standby. Each test continues the last."""
 
-from __future__ import annotations
-
 import math
 import os
 import time

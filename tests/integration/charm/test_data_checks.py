@@ -1,7 +1,5 @@
 """The keepers share a backup's comparison, and report a check that cannot finish."""
 
-from __future__ import annotations
-
 import json
 
 import bucket

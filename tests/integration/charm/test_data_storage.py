@@ -1,7 +1,5 @@
 """Data on Juju storage: at deployment, added to running units, and reused by a new unit."""
 
-from __future__ import annotations
-
 import json
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """The idle options and faults of a new deployment are named in the status and in `health`."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

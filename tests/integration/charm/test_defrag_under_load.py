@@ -1,7 +1,5 @@
 """Defragmentation under a few hundred writes a second, as etcd's Go client sees it."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import time

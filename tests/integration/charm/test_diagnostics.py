@@ -1,7 +1,5 @@
 """`usage`, `report`, progress, zones and lease checkpoints, on a cluster that grows."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """The guide to encryption works as it is written. The tests continue each other, in order."""
 
-from __future__ import annotations
-
 import bucket
 import pytest
 from cluster_under_test import Cluster, eventually

@@ -1,7 +1,5 @@
 """Relations that are removed, or that vanish without `relation-broken`, on every endpoint."""
 
-from __future__ import annotations
-
 import pathlib
 import shutil
 import ssl

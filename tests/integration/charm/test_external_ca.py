@@ -1,7 +1,5 @@
 """An external CA on tls-certificates that renews its root, revokes and denies requests."""
 
-from __future__ import annotations
-
 import base64
 import json
 import pathlib

@@ -3,8 +3,6 @@
 The tests are the steps of one scenario on one cluster, and must run in this order.
 """
 
-from __future__ import annotations
-
 import os
 import time
 

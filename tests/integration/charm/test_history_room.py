@@ -1,7 +1,5 @@
 """A client that never compacts keeps writing, whether the archive's remote works or not."""
 
-from __future__ import annotations
-
 import os
 import time
 from typing import TYPE_CHECKING

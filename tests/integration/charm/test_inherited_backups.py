@@ -1,7 +1,5 @@
 """Neither a restore nor a redeployment expires the backups that the operator may still need."""
 
-from __future__ import annotations
-
 import bucket
 import pytest
 from cluster_under_test import Cluster, eventually

@@ -1,7 +1,5 @@
 """The keeper restarts its archiver only when it must, and reports a task that keeps failing."""
 
-from __future__ import annotations
-
 import pathlib
 
 import jubilant

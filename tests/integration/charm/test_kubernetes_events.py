@@ -1,7 +1,5 @@
 """The guide for a second cluster that holds the events of a real Kubernetes API server."""
 
-from __future__ import annotations
-
 import pathlib
 
 import jubilant

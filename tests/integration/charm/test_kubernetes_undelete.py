@@ -1,7 +1,5 @@
 """Undeleting a Kubernetes namespace, with a real control plane in front of the charm."""
 
-from __future__ import annotations
-
 import json
 import shlex
 

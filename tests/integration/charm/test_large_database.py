@@ -1,7 +1,5 @@
 """Routine work on a database that is too large to scan while its member serves clients."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

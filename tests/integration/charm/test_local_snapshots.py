@@ -1,7 +1,5 @@
 """The snapshots that three units take with no options at all."""
 
-from __future__ import annotations
-
 import snapshots
 from cluster_under_test import Cluster, eventually
 

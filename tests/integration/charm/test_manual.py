@@ -1,7 +1,5 @@
 """The commands of the tutorial and of the quorum loss guide work as they are written."""
 
-from __future__ import annotations
-
 import pathlib
 
 import everyday

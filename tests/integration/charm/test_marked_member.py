@@ -1,7 +1,5 @@
 """An upgrade repairs the false removal mark that an earlier charm's upgrade from 3.4 has left."""
 
-from __future__ import annotations
-
 import pytest
 import release
 import released_charms

@@ -1,7 +1,5 @@
 """Scaling and member failures, with clients that record every acknowledged write."""
 
-from __future__ import annotations
-
 import pathlib
 import time
 

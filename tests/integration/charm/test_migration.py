@@ -1,7 +1,5 @@
 """Migration from a standalone etcd 3.4, by a snapshot, its database file or its data directory."""
 
-from __future__ import annotations
-
 import os
 import pathlib
 import shutil

@@ -1,7 +1,5 @@
 """Keepers of release 1.2 and of this revision take turns with the same backups and archive."""
 
-from __future__ import annotations
-
 import json
 import time
 

@@ -1,7 +1,5 @@
 """Keepers of release 1.0 and of this revision, side by side in one cluster."""
 
-from __future__ import annotations
-
 import released_charms
 from cluster_under_test import ETCDCTL, Cluster
 from large_database import LIVE, PID

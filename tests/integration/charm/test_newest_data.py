@@ -1,7 +1,5 @@
 """The commands in the status bring the newest data back, after a total loss and after a revert."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Metrics and alert rules through a cos-agent subordinate, and compaction and defragmentation."""
 
-from __future__ import annotations
-
 import base64
 import json
 import lzma

@@ -1,7 +1,5 @@
 """A unit whose peer port the voters cannot reach stays a learner, and says why."""
 
-from __future__ import annotations
-
 import concurrent.futures
 
 import plain_etcd

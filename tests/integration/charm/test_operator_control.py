@@ -1,7 +1,5 @@
 """The guides for pausing, tuning, monitoring and replacing work as they are written."""
 
-from __future__ import annotations
-
 import contextlib
 import pathlib
 import shutil

@@ -1,7 +1,5 @@
 """A pause survives a refresh, costs no quorum, and holds a takeover."""
 
-from __future__ import annotations
-
 import pytest
 import released_charms
 from cluster_under_test import Cluster, eventually

@@ -1,7 +1,5 @@
 """Point-in-time recovery: archiving under load, previewing changes, and restoring twice."""
 
-from __future__ import annotations
-
 import json
 import pathlib
 import time

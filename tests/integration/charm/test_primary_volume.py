@@ -1,7 +1,5 @@
 """A new unit with a primary's volume looks for a promotion before it starts etcd."""
 
-from __future__ import annotations
-
 import json
 
 import bucket

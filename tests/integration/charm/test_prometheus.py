@@ -1,7 +1,5 @@
 """One Prometheus monitors two applications."""
 
-from __future__ import annotations
-
 import bucket
 import prometheus
 import pytest

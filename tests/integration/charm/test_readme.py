@@ -1,7 +1,5 @@
 """The README's commands work as they are written, and print what it shows."""
 
-from __future__ import annotations
-
 import re
 
 import everyday

@@ -1,7 +1,5 @@
 """A refresh of three units from each release, with backups, a `db` consumer and a writer."""
 
-from __future__ import annotations
-
 import json
 import pathlib
 import subprocess

@@ -1,7 +1,5 @@
 """The local snapshots, backups and archive of release 1.1 can be restored after a refresh."""
 
-from __future__ import annotations
-
 import archives
 import bucket
 import released_charms

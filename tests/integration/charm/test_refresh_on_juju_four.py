@@ -1,7 +1,5 @@
 """Juju 4.0 rejects a refresh that adds endpoints, and accepts the charm packed without them."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

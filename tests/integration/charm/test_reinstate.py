@@ -1,7 +1,5 @@
 """`reinstate` waits until the promoted cluster is gone. Each test continues the one before."""
 
-from __future__ import annotations
-
 import bucket
 import pytest
 from cluster_under_test import Cluster, eventually

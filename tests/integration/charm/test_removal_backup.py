@@ -1,7 +1,5 @@
 """The last writes reach the remote, however a cluster is removed."""
 
-from __future__ import annotations
-
 import pathlib
 import re
 import shutil

@@ -1,7 +1,5 @@
 """What the statuses and `health` say about a bootstrap, a restart and automatic repairs."""
 
-from __future__ import annotations
-
 from cluster_under_test import Cluster, eventually
 
 DEAD_MACHINE = ("is not responding", "Start the machine")

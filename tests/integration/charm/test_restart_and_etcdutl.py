@@ -1,7 +1,5 @@
 """Rolling restarts on request, and an operator who uses `etcdutl` on the data directory."""
 
-from __future__ import annotations
-
 import json
 
 from cluster_under_test import Cluster, eventually

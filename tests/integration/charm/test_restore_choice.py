@@ -1,7 +1,5 @@
 """`restore` stops before it loses data, and damage costs only the data that depends on it."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """A restore also brings back users, passwords, leases and an active alarm."""
 
-from __future__ import annotations
-
 import json
 
 import bucket

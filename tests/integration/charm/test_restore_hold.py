@@ -1,7 +1,5 @@
 """A restored cluster rejects clients until it is confirmed. Unblocking needs no restart."""
 
-from __future__ import annotations
-
 import pathlib
 import time
 

@@ -1,7 +1,5 @@
 """A restore during a refresh from the last released revision."""
 
-from __future__ import annotations
-
 import pathlib
 
 import jubilant

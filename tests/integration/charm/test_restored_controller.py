@@ -1,7 +1,5 @@
 """A Juju controller that is restored from a backup does not stop a cluster with newer data."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import pathlib

@@ -1,7 +1,5 @@
 """`undelete` and `usage since=` on a default deployment, as actions and through `etcd-admin`."""
 
-from __future__ import annotations
-
 import json
 import shlex
 

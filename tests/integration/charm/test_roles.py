@@ -1,7 +1,5 @@
 """Only one of a primary and its standbys serves. The tests continue each other, in order."""
 
-from __future__ import annotations
-
 import bucket
 import pytest
 import released_charms

@@ -1,7 +1,5 @@
 """A failed restore brings the previous cluster back on every unit."""
 
-from __future__ import annotations
-
 import pathlib
 
 from cluster_under_test import ETCDCTL, Cluster, eventually

@@ -1,7 +1,5 @@
 """Backups to a bucket from the s3 relation, served over TLS with a private CA."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import shutil

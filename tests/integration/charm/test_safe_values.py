@@ -1,7 +1,5 @@
 """The archive runs by default, a slip deletes nothing, and a folder may have any name."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import shlex

@@ -1,7 +1,5 @@
 """The packed charm's SBOM is valid CycloneDX, and lists exactly what the charm contains."""
 
-from __future__ import annotations
-
 import fnmatch
 import hashlib
 import json

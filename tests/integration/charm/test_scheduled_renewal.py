@@ -1,7 +1,5 @@
 """Scheduled renewals with short lifetimes, under clients that nobody touches."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import ssl

@@ -1,7 +1,5 @@
 """The charm defragments and compacts by itself, and reports the keys that fill the database."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import re

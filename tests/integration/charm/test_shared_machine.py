@@ -1,7 +1,5 @@
 """Sharing a machine with other applications or another etcd, and what a removed unit leaves."""
 
-from __future__ import annotations
-
 import pathlib
 import shlex
 from typing import TYPE_CHECKING

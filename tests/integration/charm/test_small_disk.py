@@ -1,7 +1,5 @@
 """A cluster with the default options outlives a disk that is much smaller than its quota."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import time

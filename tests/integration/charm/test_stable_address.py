@@ -3,8 +3,6 @@
 `Traffic.running` asserts that no request fails and that no write is lost.
 """
 
-from __future__ import annotations
-
 import json
 import time
 

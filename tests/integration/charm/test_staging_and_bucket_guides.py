@@ -3,8 +3,6 @@
 The tests continue each other, in order.
 """
 
-from __future__ import annotations
-
 import json
 import re
 

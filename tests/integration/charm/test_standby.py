@@ -1,7 +1,5 @@
 """The guide to a standby works as it is written. The tests continue each other, in order."""
 
-from __future__ import annotations
-
 import contextlib
 import pathlib
 import re

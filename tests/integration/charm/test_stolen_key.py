@@ -1,7 +1,5 @@
 """A stolen key destroys the backups, the model is lost, and the manual brings everything back."""
 
-from __future__ import annotations
-
 import contextlib
 import datetime
 import re
@@ -87,7 +85,7 @@ def test_cluster_and_client_survive_an_attack_and_the_loss_of_the_model(
             stolen = cluster.keeper_remote("etcd/0")["config"]
             written = shell.run(f"(cd {client}; . ./env; {WRITER})")
             assert monitor.query(vanished) == []
-            before = datetime.datetime.now(datetime.timezone.utc)
+            before = datetime.datetime.now(datetime.UTC)
             store.attack(stolen)
             firing = vanished.replace("}", ',alertstate="firing"}')
             eventually(lambda: monitor.query(firing), 420, every=5)

@@ -1,7 +1,5 @@
 """Clients whose relations are suspended, before and after a refresh. The tests run in order."""
 
-from __future__ import annotations
-
 import pytest
 import released_charms
 import requirers

@@ -1,7 +1,5 @@
 """Take over clusters that no charm manages, while their clients keep working."""
 
-from __future__ import annotations
-
 import concurrent.futures
 import contextlib
 import itertools

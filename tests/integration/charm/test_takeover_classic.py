@@ -1,7 +1,5 @@
 """Follow the migration guide from a stand-in for the classic charm on 3.4 to the bundled etcd."""
 
-from __future__ import annotations
-
 import contextlib
 import pathlib
 import re

@@ -1,7 +1,5 @@
 """A removed old member bootstraps an empty cluster with the same ID. No unit may follow it."""
 
-from __future__ import annotations
-
 import plain_etcd
 import pytest
 from cluster_under_test import Cluster, eventually

@@ -1,7 +1,5 @@
 """A new member that has copied a damaged raft leader cannot outvote the correct member."""
 
-from __future__ import annotations
-
 import snapshots
 from cluster_under_test import Cluster, eventually
 

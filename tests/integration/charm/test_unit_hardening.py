@@ -1,7 +1,5 @@
 """Non-root users on a unit cannot use the charm's files, and its services are sandboxed."""
 
-from __future__ import annotations
-
 import json
 import shlex
 

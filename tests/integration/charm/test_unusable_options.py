@@ -1,7 +1,5 @@
 """Unusable options and a bad systemd environment must not take a member down."""
 
-from __future__ import annotations
-
 import shlex
 from typing import TYPE_CHECKING
 

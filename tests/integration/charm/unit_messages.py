@@ -1,7 +1,5 @@
 """Read the status messages of all units, and wait for one."""
 
-from __future__ import annotations
-
 from cluster_under_test import Cluster, eventually
 
 

@@ -16,8 +16,6 @@ to these, in any order:
     --charm FILE  test this charm file
 """
 
-from __future__ import annotations
-
 import argparse
 import dataclasses
 import os

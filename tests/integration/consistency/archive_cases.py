@@ -1,7 +1,5 @@
 """Cases in which a restore must keep authentication and the old cluster's last writes."""
 
-from __future__ import annotations
-
 import json
 import time
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """Scripted cases, each for one way in which a cluster's history can break."""
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 import time

@@ -1,7 +1,5 @@
 """A test application on `db`. For each write, it connects with the settings of one unit."""
 
-from __future__ import annotations
-
 import json
 import pathlib
 import subprocess

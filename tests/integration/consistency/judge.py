@@ -5,8 +5,6 @@ writes, so there is no search for a valid order. It only reports violations that
 never those that are merely possible.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import itertools
 import math

@@ -5,8 +5,6 @@ raft, so real time orders them. A list of leases comes from one member's local s
 revision shows which leases it must contain.
 """
 
-from __future__ import annotations
-
 import collections
 import enum
 import typing

@@ -1,7 +1,5 @@
 """Check that no status or error suggests a destructive command while a healthy cluster exists."""
 
-from __future__ import annotations
-
 import collections
 import re
 

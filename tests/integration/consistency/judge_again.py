@@ -3,8 +3,6 @@
 PYTHONPATH=tests python -m integration.consistency.judge_again FILE...
 """
 
-from __future__ import annotations
-
 import pathlib
 import sys
 

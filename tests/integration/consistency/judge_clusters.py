@@ -4,8 +4,6 @@ A write counts if it was acknowledged, or if its unique value was seen in a read
 a `prev_kv`. A write that got no response and was never seen is not required to exist.
 """
 
-from __future__ import annotations
-
 import bisect
 import collections
 import collections.abc

@@ -6,8 +6,6 @@ why a key is missing, or why its version is too high. But it needs a free revisi
 known write has, and that no watcher received in full.
 """
 
-from __future__ import annotations
-
 import bisect
 import collections
 import collections.abc

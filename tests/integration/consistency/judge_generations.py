@@ -5,8 +5,6 @@ their first response. A cluster counts as rolled back if an older one acknowledg
 its own last one, and it is not the cluster that serves at the end.
 """
 
-from __future__ import annotations
-
 import bisect
 import collections
 import collections.abc

@@ -1,7 +1,5 @@
 """The kinds of finding that the judge reports, and the time limits that it applies."""
 
-from __future__ import annotations
-
 import collections.abc
 import dataclasses
 import enum

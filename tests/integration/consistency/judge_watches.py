@@ -5,8 +5,6 @@ continues on another cluster (`fooled`). A stream's span runs from its start rev
 event or progress notification. Every known write in that span must be among its events.
 """
 
-from __future__ import annotations
-
 import bisect
 import collections
 import dataclasses

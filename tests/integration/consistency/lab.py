@@ -1,7 +1,5 @@
 """A deployed cluster under traffic, with methods that act on it and record what happens."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import functools
@@ -368,7 +366,7 @@ class Lab:
         self.say(f"waiting until {count} units are healthy")
         try:
             self.cluster.wait_healthy(count, timeout)
-        except (TimeoutError, AssertionError, jubilant.CLIError, jubilant.WaitError):
+        except TimeoutError, AssertionError, jubilant.CLIError, jubilant.WaitError:
             return False
         return True
 
@@ -461,7 +459,7 @@ class Lab:
         try:
             script = f"sudo sh -c {shlex.quote(READ_MACHINE)}"
             told = json.loads(self.juju.ssh(place.machine, script))
-        except (jubilant.CLIError, ValueError, OSError):
+        except jubilant.CLIError, ValueError, OSError:
             return records.Machine(unit, removed=removed, reachable=False)
         stamp = told["stamp"] or {}
         known = self.record() if not removed and living else {}

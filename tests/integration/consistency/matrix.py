@@ -1,7 +1,5 @@
 """Choose and run pairs: an action, and a fault that is injected at one of its steps."""
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 import random

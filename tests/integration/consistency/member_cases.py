@@ -1,7 +1,5 @@
 """Cases in which a member keeps running although it is diverged or hung."""
 
-from __future__ import annotations
-
 import pathlib
 import shlex
 import time

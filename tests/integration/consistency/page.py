@@ -1,7 +1,5 @@
 """Render the results as a table for the terminal, and as a documentation page with a plot."""
 
-from __future__ import annotations
-
 import collections
 import dataclasses
 import html

@@ -1,7 +1,5 @@
 """Keep each run's result in the journal of `make test-all`. Do nothing if there is no journal."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Sequence
 

@@ -5,8 +5,6 @@ same `time.monotonic()` clock. Revisions, terms and IDs are etcd's, and are 0 if
 report them. Units have their Juju names, such as `etcd/0`.
 """
 
-from __future__ import annotations
-
 import collections.abc
 import dataclasses
 import enum

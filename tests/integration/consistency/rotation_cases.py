@@ -1,7 +1,5 @@
 """A removed majority comes back after the survivor has replaced the peer CA."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:

@@ -1,7 +1,5 @@
 """Run cases and pairs in temporary models, and judge their histories."""
 
-from __future__ import annotations
-
 import concurrent.futures
 import contextlib
 import dataclasses

@@ -1,7 +1,5 @@
 """A case in which a standby replaces the cluster."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:

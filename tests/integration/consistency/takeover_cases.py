@@ -1,7 +1,5 @@
 """A takeover with a fault in each of its phases."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:

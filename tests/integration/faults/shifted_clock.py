@@ -1,7 +1,5 @@
 """Shift the time that a unit's hooks and keeper see, by preloading `clock.c`."""
 
-from __future__ import annotations
-
 import pathlib
 import shutil
 import subprocess

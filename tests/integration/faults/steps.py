@@ -1,7 +1,5 @@
 """Make a unit's hooks die or pause before or after a step. See `boundaries`."""
 
-from __future__ import annotations
-
 import pathlib
 import shlex
 from typing import TYPE_CHECKING

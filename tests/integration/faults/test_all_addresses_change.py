@@ -1,7 +1,5 @@
 """All machines get new addresses at once, so that no member can reach another."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import pytest

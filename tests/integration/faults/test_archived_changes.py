@@ -1,7 +1,5 @@
 """Machines fail while changes are archived. No change reported as archived may be lost."""
 
-from __future__ import annotations
-
 import pathlib
 import time
 

@@ -1,7 +1,5 @@
 """A member's data is damaged while clients write, and the member rejoins with new data."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from cluster_under_test import Cluster, eventually

@@ -4,8 +4,6 @@ The application trusts the CA bundle that any one unit last published, and count
 that either side rejects.
 """
 
-from __future__ import annotations
-
 import json
 import pathlib
 from typing import Any

@@ -5,8 +5,6 @@ etcd is written in Go and bypasses that library, so its clock stays correct. The
 only show how the charm treats certificates under clock skew.
 """
 
-from __future__ import annotations
-
 import pathlib
 import shutil
 import zipfile

@@ -1,7 +1,5 @@
 """The hook process is killed before and after every step, and the cluster still ends healthy."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import pytest

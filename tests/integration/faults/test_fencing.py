@@ -1,7 +1,5 @@
 """An etcd that is left on its machine after a forced removal stops by itself."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import json

@@ -1,7 +1,5 @@
 """Units are added during a change of minor version, and start with the members' version."""
 
-from __future__ import annotations
-
 import pathlib
 
 import pytest

@@ -1,7 +1,5 @@
 """The machine of the raft leader or the Juju leader dies during a membership change."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import pytest

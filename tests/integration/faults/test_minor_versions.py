@@ -1,7 +1,5 @@
 """Upgrades from etcd 3.4 to 3.7, and downgrades as far as etcd allows."""
 
-from __future__ import annotations
-
 import pathlib
 import time
 

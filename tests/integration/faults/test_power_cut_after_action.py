@@ -1,7 +1,5 @@
 """Whatever an action has reported as stored survives a power cut just after the action."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

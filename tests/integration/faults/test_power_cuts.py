@@ -1,7 +1,5 @@
 """All machines lose power at once, and with it their unflushed data. No write is lost."""
 
-from __future__ import annotations
-
 import os
 
 import long_copy

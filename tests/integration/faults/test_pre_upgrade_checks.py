@@ -1,7 +1,5 @@
 """Each pre-upgrade check rejects an upgrade under load, and etcd keeps its current release."""
 
-from __future__ import annotations
-
 import pathlib
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Automatic recovery from quorum loss: which units may recover, and from which data."""
 
-from __future__ import annotations
-
 import re
 import time
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """Storage from removed or dead units is attached to new units."""
 
-from __future__ import annotations
-
 import json
 from typing import TYPE_CHECKING, Any
 

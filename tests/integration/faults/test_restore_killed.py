@@ -1,7 +1,5 @@
 """A machine loses power in each phase of a restore. All units must end with the same data."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import pathlib

@@ -1,7 +1,5 @@
 """Scheduled backups while the elected backup unit dies, and the pruning of 200 old backups."""
 
-from __future__ import annotations
-
 import datetime
 import io
 import itertools
@@ -133,10 +131,10 @@ def fakes(now: float, cluster_id: int) -> list[Manifest]:
 def stored(manifests: list[Manifest], target: pathlib.Path) -> None:
     """Write a tar archive with the files and manifests of these backups."""
     with tarfile.open(target, "w") as tar:
-        for manifest in manifests:
+        for backup in manifests:
             for name, content in (
-                (manifest.file, manifest.id.encode()),
-                (f"{manifest.id}.json", manifest.to_json().encode()),
+                (backup.file, backup.id.encode()),
+                (f"{backup.id}.json", backup.to_json().encode()),
             ):
                 entry = tarfile.TarInfo(name)
                 entry.size = len(content)
@@ -154,7 +152,7 @@ def kept(taken: dict[str, float], now: float) -> set[str]:
     for form, count in (("%Y-%m-%d %H", 12), ("%Y-%m-%d", 5), ("%G-%V", 2)):
         heads: dict[str, str] = {}
         for name in newest_first:
-            moment = datetime.datetime.fromtimestamp(taken[name], datetime.timezone.utc)
+            moment = datetime.datetime.fromtimestamp(taken[name], datetime.UTC)
             heads.setdefault(moment.strftime(form), name)
         keep |= set(list(heads.values())[:count])
     return {name for name in keep if now - taken[name] <= 7 * 86400}

@@ -1,7 +1,5 @@
 """One of three machines is paused or runs out of disk while clients write, and recovers."""
 
-from __future__ import annotations
-
 import contextlib
 import pathlib
 import time

@@ -1,7 +1,5 @@
 """Large clusters: deploying many units at once, and scaling up and down under load."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import pytest

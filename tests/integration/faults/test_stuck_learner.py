@@ -1,7 +1,5 @@
 """A learner that cannot catch up is removed, and is added again when it is reachable."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import pytest

@@ -1,7 +1,5 @@
 """Bootstrapping from a backup, after the loss of all disks or in a new application."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Iterator

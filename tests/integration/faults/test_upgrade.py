@@ -1,7 +1,5 @@
 """etcd upgrades under load survive dying machines, and a faulty release is rolled back."""
 
-from __future__ import annotations
-
 import contextlib
 import pathlib
 import re

@@ -3,8 +3,6 @@
 The files stay in build/dist-check/.
 """
 
-from __future__ import annotations
-
 import pathlib
 import shutil
 import subprocess

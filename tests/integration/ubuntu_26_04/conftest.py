@@ -1,7 +1,5 @@
 """The image and the charm for machines like Ubuntu 26.04."""
 
-from __future__ import annotations
-
 import os
 import pathlib
 import subprocess

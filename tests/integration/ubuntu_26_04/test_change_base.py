@@ -1,7 +1,5 @@
 """The guide's move from Ubuntu 24.04 to 26.04 keeps the data and the clients' certificates."""
 
-from __future__ import annotations
-
 import bucket
 from cluster_under_test import Cluster, eventually
 from reader import Shell, follow

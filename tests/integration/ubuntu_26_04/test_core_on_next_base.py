@@ -1,7 +1,5 @@
 """The core tests, on machines like Ubuntu 26.04."""
 
-from __future__ import annotations
-
 import pytest
 from test_core import *  # noqa: F403
 

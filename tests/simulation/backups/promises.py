@@ -75,7 +75,7 @@ def select_kept(retention: str, backups: dict[str, Snapshot], now: float) -> set
     for rule in rules.keys() & _PERIODS:
         newest: dict[str, str] = {}
         for name, each in backups.items():
-            at = datetime.datetime.fromtimestamp(each.taken_at, datetime.timezone.utc)
+            at = datetime.datetime.fromtimestamp(each.taken_at, datetime.UTC)
             newest.setdefault(at.strftime(_PERIODS[rule]), name)
         kept.update(list(newest.values())[: int(rules[rule])])
     age = float(rules.get("age", "inf").removesuffix("d")) * DAY

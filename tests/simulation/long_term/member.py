@@ -29,7 +29,7 @@ def verify(chain: bytes, trusted: bytes, address: str = "") -> x509.Certificate:
     This uses none of the charm's code. Like Go, it accepts a leaf that is itself trusted.
     """
     (leaf, *others), roots = _load(chain), _load(trusted)
-    now = datetime.datetime.fromtimestamp(time.time(), datetime.timezone.utc)
+    now = datetime.datetime.fromtimestamp(time.time(), datetime.UTC)
     if leaf in roots and leaf.not_valid_before_utc <= now <= leaf.not_valid_after_utc:
         return leaf
     policy = verification.PolicyBuilder().store(verification.Store(roots)).time(now)

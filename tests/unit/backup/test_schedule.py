@@ -116,7 +116,7 @@ def test_prune_handles_a_year_of_hourly_backups():
     rule = schedule.Retention(last=3, hourly=24, daily=7, weekly=4, monthly=12)
     doomed = rule.select_expired(found, NOW)
     stay = [p for p in found if p.id not in doomed]
-    days = {datetime.datetime.fromtimestamp(p.at, datetime.timezone.utc).date() for p in stay}
+    days = {datetime.datetime.fromtimestamp(p.at, datetime.UTC).date() for p in stay}
     assert 24 + 6 + 2 + 9 <= len(stay) <= 24 + 7 + 4 + 12
     assert len(days) >= 7 + 2 + 9
 

@@ -65,7 +65,7 @@ class Provider:
         key = serialization.load_pem_private_key(own.key, None)
         subject = request.subject if request else ca.subject(name)
         issuer, signing = signer or (None, key)
-        now = datetime.datetime.now(datetime.timezone.utc)
+        now = datetime.datetime.now(datetime.UTC)
         built = (
             x509.CertificateBuilder()
             .subject_name(subject)

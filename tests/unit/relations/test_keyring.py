@@ -52,7 +52,7 @@ def ca_app_databag(csr: str, days: float = 365) -> dict[str, str]:
     request = x509.load_pem_x509_csr(csr.encode())
     names = request.extensions.get_extension_for_class(x509.SubjectAlternativeName)
     ca = x509.load_pem_x509_certificate(easyrsa().cert)
-    now = datetime.datetime.now(datetime.timezone.utc)
+    now = datetime.datetime.now(datetime.UTC)
     key = serialization.load_pem_private_key(easyrsa().key, None)
     cert = (
         x509.CertificateBuilder()

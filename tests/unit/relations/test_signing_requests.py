@@ -34,7 +34,7 @@ class Authority:
         self.ca = self._sign("middle", "root", self.key.public_key(), self.root_key, True)
 
     def _sign(self, subject, issuer, public, key, ca, sans=None) -> bytes:
-        now = datetime.datetime.now(datetime.timezone.utc)
+        now = datetime.datetime.now(datetime.UTC)
         builder = (
             x509.CertificateBuilder()
             .subject_name(x509.Name.from_rfc4514_string(f"CN={subject}"))

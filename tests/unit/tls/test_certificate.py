@@ -43,7 +43,7 @@ def pair() -> Pair:
 def build_certificate(
     key: ec.EllipticCurvePrivateKey, signer: ec.EllipticCurvePrivateKey, **names: object
 ):
-    now = datetime.datetime.now(datetime.timezone.utc)
+    now = datetime.datetime.now(datetime.UTC)
     begin = names.get("begin", now)
     builder = (
         x509.CertificateBuilder()
@@ -204,7 +204,7 @@ def test_renewed_root_with_later_expiry_is_preferred():
 def test_chain_expiry_includes_root_above_trusted_intermediate():
     """Providers send the intermediate and the root as CAs. Many clients verify up to the root."""
     root, intermediate, leaf = new_key(), new_key(), new_key()
-    soon = datetime.datetime.now(datetime.timezone.utc) + datetime.timedelta(days=3)
+    soon = datetime.datetime.now(datetime.UTC) + datetime.timedelta(days=3)
     above = build_certificate(root, root, subject="r", issuer="r", ca=True, end=soon)
     issuer = build_certificate(intermediate, root, subject="i", issuer="r", ca=True)
     cert = build_certificate(leaf, intermediate, subject="etcd-0", issuer="i")

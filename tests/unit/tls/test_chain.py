@@ -33,7 +33,7 @@ def issue(
 ) -> Issued:
     """Return a certificate, self-signed if there is no `signer`. Days count from today."""
     key = ec.generate_private_key(ec.SECP256R1())
-    now = datetime.datetime.now(datetime.timezone.utc)
+    now = datetime.datetime.now(datetime.UTC)
     built = (
         x509.CertificateBuilder()
         .subject_name(tls_ca.subject(name))

@@ -95,7 +95,7 @@ def test_separate_peer_ca_signs_only_peers():
 def test_rsa_ca_in_a_bundle_signs():
     """kubeadm's CA has an RSA key in PKCS #1."""
     key, name = ca.new_key(KeyType.RSA, 2048), ca.subject("etcd-ca")
-    now, day = datetime.datetime.now(datetime.timezone.utc), datetime.timedelta(days=1)
+    now, day = datetime.datetime.now(datetime.UTC), datetime.timedelta(days=1)
     extensions = [(x509.BasicConstraints(ca=True, path_length=None), True)]
     cert = ca.build_certificate(
         name, name, key.public_key(), (now - day, now + day), extensions, key

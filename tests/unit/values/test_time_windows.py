@@ -12,7 +12,7 @@ from values.invalid import InvalidValueError
 
 def at(day: int, hour: int, minute: int = 0) -> float:
     """Return a Unix time. Day 1 is a Monday."""
-    return datetime.datetime(2024, 1, day, hour, minute, tzinfo=datetime.timezone.utc).timestamp()
+    return datetime.datetime(2024, 1, day, hour, minute, tzinfo=datetime.UTC).timestamp()
 
 
 @pytest.mark.parametrize(
@@ -39,7 +39,7 @@ def test_window_opens_and_closes(text, inside, outside):
 
 def test_window_follows_daylight_saving_time():
     window = windows.parse("02:00-04:00 Europe/Berlin")
-    july = datetime.datetime(2024, 7, 1, tzinfo=datetime.timezone.utc).timestamp()
+    july = datetime.datetime(2024, 7, 1, tzinfo=datetime.UTC).timestamp()
     assert [window.is_open(july + 3600 * hour) for hour in range(3)] == [True, True, False]
 
 

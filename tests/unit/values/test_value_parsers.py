@@ -21,7 +21,7 @@ from values import cron, durations, options, sans, times
 from values.durations import DAY, HOUR, YEAR
 from values.invalid import AmbiguousValueError, InvalidValueError
 
-UTC = datetime.timezone.utc
+UTC = datetime.UTC
 NOON = datetime.datetime(2026, 12, 27, 12, tzinfo=UTC).timestamp()  # a Sunday
 NOW = NOON + 8 * HOUR
 LEVELS = {"info": (), "warn": ("warning",)}

@@ -135,7 +135,7 @@ def _issue_certificate(
     """
     request = x509.load_pem_x509_csr(str(csr).encode())
     signer = serialization.load_pem_private_key(str(key).encode(), None)
-    now = datetime.datetime.now(datetime.timezone.utc)
+    now = datetime.datetime.now(datetime.UTC)
     builder = x509.CertificateBuilder(
         issuer_name=x509.load_pem_x509_certificate(str(issuer).encode()).subject,
         subject_name=request.subject,

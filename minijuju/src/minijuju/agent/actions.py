@@ -1,7 +1,5 @@
 """Actions and `juju exec` tasks: validating parameters, queueing tasks, and running them."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import time

@@ -5,8 +5,6 @@ in `records.AgentState`. When idle, the agent sleeps until the model changes or 
 hook retry, `update-status`, or a secret's rotation or expiry.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import random

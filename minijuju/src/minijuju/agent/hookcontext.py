@@ -5,8 +5,6 @@ exits with 0, so the context buffers these writes. `Context.flush` checks leader
 then applies either all of the writes or none.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import secrets as tokens
 import time

@@ -1,7 +1,5 @@
 """Prepare a hook, run it, and record its result."""
 
-from __future__ import annotations
-
 import random
 import signal
 import time

@@ -1,7 +1,5 @@
 """Collect the controller state from which `resolver` decides a unit's next hook or task."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from typing import TYPE_CHECKING, Any

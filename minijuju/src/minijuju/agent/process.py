@@ -1,7 +1,5 @@
 """Follow the output of a script that runs in a machine, and kill the script when needed."""
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import os

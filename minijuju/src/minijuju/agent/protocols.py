@@ -1,7 +1,5 @@
 """Interfaces that let the agent's modules use the agent and its machine without import cycles."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any, Protocol
 
 if TYPE_CHECKING:

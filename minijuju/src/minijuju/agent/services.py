@@ -1,7 +1,5 @@
 """The agent's services to hook tools: logging, statuses, resource files and addresses."""
 
-from __future__ import annotations
-
 import shutil
 import signal
 from typing import TYPE_CHECKING, Any

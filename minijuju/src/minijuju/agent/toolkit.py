@@ -4,8 +4,6 @@
 for a failure and 2 for invalid arguments, and errors go to stderr as `ERROR <text>`.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import json
 from typing import TYPE_CHECKING, Any
@@ -57,7 +55,7 @@ class Call:
             number = given.rsplit(":", 1)[-1]
             try:
                 relation = self.context.relation(int(number))
-            except (ValueError, errors.JujuError):
+            except ValueError, errors.JujuError:
                 raise UsageError(
                     f'invalid value "{given}" for option -r: relation not found'
                 ) from None

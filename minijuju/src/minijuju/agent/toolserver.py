@@ -10,8 +10,6 @@ A frame consists of a one-letter kind, a four-byte big-endian length, and that m
 The machine's `jujud` service sends `J` instead, and keeps its connection open.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import pathlib

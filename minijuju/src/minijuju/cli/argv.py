@@ -7,8 +7,6 @@ almost nothing. For example, `"format= num-units,n= config=* force"` declares `-
 `--num-units VALUE` with the alias `-n`, a repeatable `--config VALUE`, and the boolean `--force`.
 """
 
-from __future__ import annotations
-
 COMMON = "debug show-log logging-config= verbose quiet,q help,h"
 
 _TRUE = {"1", "t", "T", "true", "TRUE", "True"}

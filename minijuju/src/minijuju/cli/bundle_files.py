@@ -1,7 +1,5 @@
 """Read a bundle file and its overlays into one document."""
 
-from __future__ import annotations
-
 import base64
 import json
 import os

@@ -1,7 +1,5 @@
 """Helpers for all commands: arguments, calls to the controller, output, and reading files."""
 
-from __future__ import annotations
-
 import os
 import sys
 from typing import Any

@@ -5,8 +5,6 @@ $JUJU_MODEL or the current model, in that order. Data goes to stdout. Errors and
 stderr. The exit code is 0 for success, 1 for an error, and 2 for an invalid command line.
 """
 
-from __future__ import annotations
-
 import importlib
 import os
 import sys

@@ -4,8 +4,6 @@ Nothing is ever removed. All changes are made in one transaction, so a bundle wi
 nothing. A dry run makes the same changes and then rolls the transaction back.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import pathlib
@@ -79,7 +77,7 @@ class BundleDeployment:
         for name, application in self._bundle.applications.items():
             try:
                 self._apply_application(name, application)
-            except errors.JujuError as error:  # noqa: PERF203
+            except errors.JujuError as error:
                 problems.append(f'application "{name}": {error.text}')
         if problems:
             raise bundle.invalid(problems)

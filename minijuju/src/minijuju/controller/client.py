@@ -1,7 +1,5 @@
 """The client of the controller's daemon. It starts the daemon if it is not running."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -8,8 +8,6 @@ The `model` parameter is a name in any form that jubilant uses (`m`, `admin/m` o
 `minijuju:admin/m`), or "" for the current model.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from minijuju.controller import bundles, deployment, views

@@ -6,8 +6,6 @@ and `params`. If the method runs a command, the caller's standard streams are pa
 request. The response is one line of JSON with either `result`, or `error` and `code`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import json

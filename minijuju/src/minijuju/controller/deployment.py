@@ -3,8 +3,6 @@
 Except for `upload_charm`, functions that change records must be called in a transaction.
 """
 
-from __future__ import annotations
-
 import hashlib
 import pathlib
 import re

@@ -1,7 +1,5 @@
 """Run commands in a chroot of the machine image, to build the image or to pack a charm."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import json

@@ -5,8 +5,6 @@ it is woken or the machine's init process exits. The agents run only while the m
 its `jujud` service is connected to the tool server.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import pathlib

@@ -7,8 +7,6 @@ From a shell, run `python -m minijuju.machines.image` with `ensure`, `path`, or 
 HOST:INSIDE] -- COMMAND`.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import dataclasses

@@ -4,8 +4,6 @@ On a Debian host, the image's `/etc/os-release` claims to be Ubuntu 24.04, becau
 that file. `/usr/lib/os-release` and `/etc/debian_version` still say Debian.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import hashlib
@@ -26,7 +24,7 @@ if TYPE_CHECKING:
 
 REPOSITORY = "/usr/share/minijuju/repository"
 """The path of the local apt repository in a machine."""
-Progress = Callable[[str], None]
+type Progress = Callable[[str], None]
 _BASE_PACKAGES = (
     "adduser",
     "ca-certificates",

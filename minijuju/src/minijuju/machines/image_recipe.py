@@ -9,8 +9,6 @@ A project lists its packages in its `pyproject.toml`::
 Without this table, the repository holds `DEFAULT_REPOSITORY`.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import hashlib
 import json

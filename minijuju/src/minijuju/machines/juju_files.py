@@ -1,7 +1,5 @@
 """Juju's files in a machine: the `jujud` service, the hook tools, and the units' directories."""
 
-from __future__ import annotations
-
 import pathlib
 import shutil
 

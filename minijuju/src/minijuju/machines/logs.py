@@ -1,7 +1,5 @@
 """The log of a model, which is a file of JSON lines. `juju debug-log` reads it."""
 
-from __future__ import annotations
-
 import collections
 import contextlib
 import json

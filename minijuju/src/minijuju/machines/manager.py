@@ -4,8 +4,6 @@ One thread wakes whenever a model changes or a deadline passes. It then makes th
 and agents match the controller's records.
 """
 
-from __future__ import annotations
-
 import contextlib
 import pathlib
 import shutil

@@ -1,7 +1,5 @@
 """Let a root directory install packages from the host's apt mirrors."""
 
-from __future__ import annotations
-
 import dataclasses
 import pathlib
 import shutil

@@ -1,7 +1,5 @@
 """Check the host's prerequisites, run commands on it, and lock files."""
 
-from __future__ import annotations
-
 import collections
 import contextlib
 import fcntl

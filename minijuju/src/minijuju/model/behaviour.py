@@ -5,8 +5,6 @@ what differs, how that is known, and which conformance test checks it. `docs/dif
 generated from this module.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from typing import Any
 

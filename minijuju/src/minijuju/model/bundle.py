@@ -9,8 +9,6 @@ The merge follows Juju's rules:
 - `relations` are appended. `machines` and `default-base` replace the previous value.
 """
 
-from __future__ import annotations
-
 import copy
 import dataclasses
 import re
@@ -18,7 +16,7 @@ from typing import Any
 
 from minijuju.model import charm, errors
 
-Document = dict[str, Any]
+type Document = dict[str, Any]
 """One YAML document of a bundle file or an overlay file."""
 
 _BUNDLE_FIELDS: dict[str, type] = {

@@ -1,7 +1,5 @@
 """Unpack and validate charms, read their metadata, and install them on a unit."""
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 import os

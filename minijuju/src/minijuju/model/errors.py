@@ -1,7 +1,5 @@
 """The exception for errors that are shown to the user."""
 
-from __future__ import annotations
-
 
 class JujuError(Exception):
     """An error that the command line prints as `ERROR <text>` before it exits with `code`."""

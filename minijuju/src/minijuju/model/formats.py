@@ -1,13 +1,11 @@
 """Render output as JSON, YAML or tables."""
 
-from __future__ import annotations
-
 import functools
 import json
 import re
 from typing import Any
 
-Row = list[str]
+type Row = list[str]
 
 
 class FormatError(Exception):

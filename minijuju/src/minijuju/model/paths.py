@@ -1,7 +1,5 @@
 """Paths of the controller's home directory and of its sockets."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import pathlib

@@ -4,8 +4,6 @@
 keys of the stored JSON, so renaming a field loses its data. Times are Unix seconds.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import hashlib
 import time

@@ -5,8 +5,6 @@ changed records when the block ends, and restores them if it raises. SQLite uses
 so a controller that is killed restarts from its last committed transaction.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import json
@@ -14,7 +12,7 @@ import sqlite3
 import threading
 import types
 import typing
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from minijuju.model import behaviour, errors, records
 
@@ -22,8 +20,7 @@ if TYPE_CHECKING:
     import pathlib
     from collections.abc import Callable, Iterator
 
-T = TypeVar("T")
-Change = tuple[str, str, str, str | None]
+type Change = tuple[str, str, str, str | None]
 """A changed row: its scope (model UUID), table, key, and JSON body, or None if it was removed."""
 
 
@@ -60,7 +57,7 @@ def encode(record: Any) -> str:
     return json.dumps(record, default=vars, separators=(",", ":"))
 
 
-class Table(Generic[T]):
+class Table[T]:
     """The records of one kind in one model, by key.
 
     Callers change records in place. To find the changes, the table remembers which records a
@@ -149,7 +146,7 @@ class ModelState:
     """All tables of one model."""
 
     def __init__(self, store: Store, uuid: str) -> None:
-        def table(kind: type[T], name: str) -> Table[T]:
+        def table[T](kind: type[T], name: str) -> Table[T]:
             return Table(kind, store, uuid, name)
 
         self.store = store

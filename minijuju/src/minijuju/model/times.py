@@ -1,7 +1,5 @@
 """Convert between Unix seconds and Juju's time formats."""
 
-from __future__ import annotations
-
 import calendar
 import datetime
 import re
@@ -18,7 +16,7 @@ def parse(text: str) -> float:
     if parts and "".join(number + unit for number, unit in parts) == text:
         return time.time() + sum(float(number) * _UNITS[unit] for number, unit in parts)
     try:
-        parsed = datetime.datetime.fromisoformat(text.replace("Z", "+00:00"))
+        parsed = datetime.datetime.fromisoformat(text)
     except ValueError:
         raise errors.JujuError(f'expire time or duration "{text}" not valid') from None
     if parsed.tzinfo is None:

@@ -1,7 +1,5 @@
 """Give tests SSH access to a model's machines. A new model in Juju 4 has no SSH keys."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import pathlib

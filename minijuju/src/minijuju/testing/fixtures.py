@@ -5,8 +5,6 @@ Tests use Juju only through jubilant, so they run on any controller. They use mi
 The `juju` fixture comes from pytest-jubilant, and gives each module a new model.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import pathlib

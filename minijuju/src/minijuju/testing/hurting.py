@@ -1,7 +1,5 @@
 """Inject faults into machines, with `minijuju chaos` or, on a real controller, with `lxc`."""
 
-from __future__ import annotations
-
 import functools
 import json
 import subprocess

@@ -1,7 +1,5 @@
 """Pack a charm directory into a `.charm` file, for charms that need no build step."""
 
-from __future__ import annotations
-
 import importlib.metadata
 import pathlib
 import platform

@@ -20,7 +20,7 @@ _MAX_BYTES = 1 << 20  # the most bytes in one transaction; below etcd's default 
 _OVERHEAD = 50  # bytes that a key needs in a request, apart from its name and value
 _TOO_LARGE = ("request is too large", "larger than max")  # etcd's text, and gRPC's
 
-_Batch = dict[int, NewKey]  # maps a key's row number in the plan to the key and its value
+type _Batch = dict[int, NewKey]  # maps a key's row number in the plan to the key and its value
 
 
 class PlanWriter:

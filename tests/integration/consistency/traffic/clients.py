@@ -1,7 +1,5 @@
 """Clients that act like a user's programs, on all endpoints or pinned to one member."""
 
-from __future__ import annotations
-
 import dataclasses
 import random
 import threading

@@ -1,7 +1,5 @@
 """Send each kind of operation to etcd, and extract the fields to record from its response."""
 
-from __future__ import annotations
-
 import dataclasses
 from typing import TYPE_CHECKING, Any
 

@@ -1,7 +1,5 @@
 """Start and stop all clients, watchers and probers of one run."""
 
-from __future__ import annotations
-
 import secrets
 import threading
 import time

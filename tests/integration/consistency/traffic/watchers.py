@@ -1,7 +1,5 @@
 """Watchers that reconnect and resume as those of clientv3 do."""
 
-from __future__ import annotations
-
 import threading
 import time
 from typing import TYPE_CHECKING, Any

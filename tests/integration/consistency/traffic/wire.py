@@ -4,8 +4,6 @@ The stubs come from the `etcd3` package, and fields that they lack are encoded b
 retried, so the caller sees which member responded, and whether a failed request may have applied.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import os
 import pathlib

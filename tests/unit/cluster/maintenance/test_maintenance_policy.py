@@ -26,7 +26,7 @@ from support.any_record import replace
 
 MIB = 1 << 20
 QUOTA = 1000  # MiB
-MONDAY_NOON = datetime.datetime(2024, 1, 1, 12, tzinfo=datetime.timezone.utc).timestamp()
+MONDAY_NOON = datetime.datetime(2024, 1, 1, 12, tzinfo=datetime.UTC).timestamp()
 FRAGMENTED, TIDY = (800, 100), (100, 100)  # MiB: the file, and the part in use
 FULL, COMPACTED = (1000, 1000), (1000, 100)
 LATE = policy.ARCHIVE_WAIT

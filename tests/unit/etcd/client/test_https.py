@@ -19,7 +19,7 @@ def below(root: CA) -> CA:
     own = CA.create("intermediate")
     made = x509.load_pem_x509_certificate(own.cert)
     above = x509.load_pem_x509_certificate(root.cert)
-    now = datetime.datetime.now(datetime.timezone.utc)
+    now = datetime.datetime.now(datetime.UTC)
     cert = (
         x509.CertificateBuilder()
         .subject_name(made.subject)

@@ -16,7 +16,7 @@ from tls import ca, certificate, renewal, store
 
 def sign_ahead(monkeypatch, days: int) -> tuple[ca.CA, ca.Pair]:
     """Return a CA and a certificate from a machine whose clock is ahead by `days`."""
-    then = datetime.datetime.now(datetime.timezone.utc) + datetime.timedelta(days=days)
+    then = datetime.datetime.now(datetime.UTC) + datetime.timedelta(days=days)
     with monkeypatch.context() as patch:
         patch.setattr(ca, "_now", lambda: then)
         signer = ca.CA.create("peer")

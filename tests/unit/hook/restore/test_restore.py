@@ -247,7 +247,7 @@ def test_snapshot_is_rejected_during_defrag(tmp_path, monkeypatch):
 
 def test_shared_directory_keeps_both_snapshots(tmp_path, monkeypatch):
     """`juju run etcd/0 etcd/1 snapshot target=/mnt/shared` starts both in the same second."""
-    now = datetime.datetime(2026, 11, 26, 8, 8, 24, tzinfo=datetime.timezone.utc)
+    now = datetime.datetime(2026, 11, 26, 8, 8, 24, tzinfo=datetime.UTC)
     clock = types.SimpleNamespace(now=lambda _: now)
     told = types.SimpleNamespace(datetime=clock, timezone=datetime.timezone)
     monkeypatch.setattr(snapshot_command, "datetime", told)

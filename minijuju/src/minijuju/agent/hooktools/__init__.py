@@ -1,7 +1,5 @@
 """The hook tools. Each is a function of a `toolkit.Call`, and is registered on import."""
 
-from __future__ import annotations
-
 from minijuju.agent import toolkit
 from minijuju.agent.hooktools import actions, network, relations, secrets, storage, unit
 

@@ -1,7 +1,5 @@
 """Hook tools for the running action's parameters, results and log."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

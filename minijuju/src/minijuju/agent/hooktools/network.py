@@ -1,7 +1,5 @@
 """Hook tools for addresses and ports."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Hook tools for relations, databags and the goal state."""
 
-from __future__ import annotations
-
 import time
 import uuid
 from typing import Any

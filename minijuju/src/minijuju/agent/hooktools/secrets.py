@@ -1,7 +1,5 @@
 """Hook tools for secrets."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 import yaml

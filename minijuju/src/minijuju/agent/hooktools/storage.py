@@ -1,7 +1,5 @@
 """Hook tools for storage, resources and the charm's stored state."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Hook tools for configuration, leadership, statuses, logging and reboots."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from minijuju.agent import toolkit

@@ -1,7 +1,5 @@
 """Commands for applications, units, relations, resources, storage and machines."""
 
-from __future__ import annotations
-
 import os
 import re
 from typing import Any

@@ -1,7 +1,5 @@
 """The `deploy` command, when its argument is a bundle."""
 
-from __future__ import annotations
-
 from minijuju.cli import argv, bundle_files, context
 from minijuju.cli.commands import models
 from minijuju.model import bundle, errors

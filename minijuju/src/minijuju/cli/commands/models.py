@@ -1,7 +1,5 @@
 """Commands for models, spaces and the controller, and minijuju's own `up`, `down` and `chaos`."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

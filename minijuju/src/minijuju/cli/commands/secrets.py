@@ -1,7 +1,5 @@
 """Commands that manage user secrets and show all secrets."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from minijuju.cli import argv, context

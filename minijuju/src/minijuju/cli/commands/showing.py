@@ -1,7 +1,5 @@
 """Commands that show a model's status, units, actions, machines and logs."""
 
-from __future__ import annotations
-
 import time
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Commands that run actions and shell commands, and copy files to and from machines."""
 
-from __future__ import annotations
-
 import os
 import re
 from typing import Any

@@ -1,7 +1,5 @@
 """The state that all API methods share: the store and the machine manager."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from minijuju.machines import manager

@@ -1,7 +1,5 @@
 """API methods for machines: adding and removing them, spaces, SSH access and fault injection."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import os

@@ -1,7 +1,5 @@
 """API methods for models."""
 
-from __future__ import annotations
-
 import uuid
 from typing import Any
 
@@ -151,7 +149,7 @@ class ModelApi(ApiBase):
                 times.parse(str(text))
             if key == "minijuju-lease-seconds":
                 float(text)
-        except (errors.JujuError, ValueError):
+        except errors.JujuError, ValueError:
             raise errors.JujuError(
                 f'invalid {key} in model configuration: time: invalid duration "{text}"'
             ) from None

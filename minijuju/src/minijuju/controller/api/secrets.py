@@ -1,7 +1,5 @@
 """API methods for user secrets."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from minijuju.controller.api.base import ApiBase

@@ -1,7 +1,5 @@
 """API methods for storage."""
 
-from __future__ import annotations
-
 from minijuju.controller.api.base import ApiBase
 from minijuju.model.rules import storage as storages
 

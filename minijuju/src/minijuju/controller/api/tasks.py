@@ -1,7 +1,5 @@
 """API methods for tasks: actions on units, and commands on units or machines."""
 
-from __future__ import annotations
-
 import threading
 import time
 from typing import Any

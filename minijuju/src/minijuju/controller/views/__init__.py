@@ -4,8 +4,6 @@ Each view takes a `store.ModelState` and the controller, and returns the structu
 prints as JSON. A view of all models gets the `store.Store` instead of a `store.ModelState`.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 from minijuju.controller.views import applications, models, secrets, status, tasks

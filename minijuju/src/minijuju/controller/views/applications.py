@@ -1,7 +1,5 @@
 """Views of an application or a unit: its relations, options, actions and resources."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 from minijuju.controller.views import charm_files

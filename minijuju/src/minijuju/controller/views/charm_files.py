@@ -1,7 +1,5 @@
 """Read the files of an uploaded charm for the views."""
 
-from __future__ import annotations
-
 import functools
 import pathlib
 from typing import TYPE_CHECKING, Any

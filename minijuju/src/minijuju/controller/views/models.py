@@ -1,7 +1,5 @@
 """Views of the controller's models."""
 
-from __future__ import annotations
-
 import os
 from typing import TYPE_CHECKING, Any
 

@@ -1,7 +1,5 @@
 """Views of charm secrets and user secrets."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 from minijuju.model import errors, records, times

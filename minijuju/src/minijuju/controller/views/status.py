@@ -1,7 +1,5 @@
 """The view for `juju status`: the model, and its machines, applications, units and storage."""
 
-from __future__ import annotations
-
 import os
 import time
 from typing import TYPE_CHECKING, Any

@@ -1,7 +1,5 @@
 """Views of tasks and operations."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 from minijuju.model import errors, formats, records, times

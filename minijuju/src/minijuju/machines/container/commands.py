@@ -1,7 +1,5 @@
 """Run commands inside a running machine."""
 
-from __future__ import annotations
-
 import abc
 import subprocess
 from typing import TYPE_CHECKING, Any

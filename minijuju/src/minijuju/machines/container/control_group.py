@@ -1,7 +1,5 @@
 """The control group (cgroup v2) that holds all processes of a machine."""
 
-from __future__ import annotations
-
 import contextlib
 import enum
 import errno

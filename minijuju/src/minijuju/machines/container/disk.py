@@ -1,7 +1,5 @@
 """A machine's disk: a sparse file of limited size that tests can fill, slow or cut off."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import fcntl

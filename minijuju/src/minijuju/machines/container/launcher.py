@@ -1,7 +1,5 @@
 """Start the host processes that boot a machine or enter it."""
 
-from __future__ import annotations
-
 import pathlib
 import subprocess
 import sys

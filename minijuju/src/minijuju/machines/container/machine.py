@@ -9,8 +9,6 @@ A machine's root directory is an overlay on the shared image. Its writes go to a
 of limited size.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import hashlib

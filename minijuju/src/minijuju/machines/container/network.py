@@ -5,8 +5,6 @@ Each network has a /22 from 198.18.0.0/15, which RFC 2544 reserves and which is 
 the outside.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import hashlib

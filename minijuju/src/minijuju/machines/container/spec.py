@@ -1,7 +1,5 @@
 """`machine.json`, the file that describes a machine. `inside.py` reads it too."""
 
-from __future__ import annotations
-
 import dataclasses
 import json
 from typing import TYPE_CHECKING

@@ -5,8 +5,6 @@ its agent disconnects, the lease gets an expiry time: one term after the last as
 term is 60 seconds, unless the model option `minijuju-lease-seconds` overrides it.
 """
 
-from __future__ import annotations
-
 import random
 import time
 from typing import TYPE_CHECKING

@@ -5,8 +5,6 @@ teardown hooks, and calls `remove_unit`. If the agent does not finish a forced r
 controller calls `force_remove_unit`.
 """
 
-from __future__ import annotations
-
 import time
 from typing import TYPE_CHECKING
 

@@ -5,8 +5,6 @@ must be called in a transaction. The rules follow `apiserver/facades/agent/unite
 `state/relation*.go` in Juju 3.6.
 """
 
-from __future__ import annotations
-
 import pathlib
 from typing import TYPE_CHECKING
 

@@ -6,8 +6,6 @@ the state that it has already delivered (`records.AgentState`) with the controll
 delivered, and two changes to the same value are delivered as one.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import random
 from typing import TYPE_CHECKING

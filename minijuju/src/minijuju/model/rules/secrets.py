@@ -5,8 +5,6 @@ changes are buffered in `Changes` until the hook succeeds. The rules follow `dom
 `worker/uniter/secrets` in Juju 3.6.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 import dataclasses
@@ -59,7 +57,7 @@ def decode_content(data: Mapping[str, str]) -> dict[str, str]:
         if encoded:
             try:
                 value = base64.b64decode(value, validate=True).decode()
-            except (binascii.Error, UnicodeDecodeError):
+            except binascii.Error, UnicodeDecodeError:
                 raise errors.JujuError(f'key "{name}": value is not base64') from None
         found[name] = value
     if not found:

@@ -4,8 +4,6 @@ A model has one IPv4 subnet and one IPv6 subnet, and each machine has an address
 subnets are in the space `alpha` until `add-space` moves them.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any, Protocol
 
 from minijuju.model import errors
@@ -17,7 +15,7 @@ if TYPE_CHECKING:
 
 ALPHA = "alpha"
 
-Address = tuple[str, str]
+type Address = tuple[str, str]
 """An address and its subnet."""
 
 

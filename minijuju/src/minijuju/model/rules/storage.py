@@ -5,8 +5,6 @@ machine. Storage in any other pool, such as `lxd`, is a volume with a file syste
 outlives its unit.
 """
 
-from __future__ import annotations
-
 import re
 import time
 import uuid
