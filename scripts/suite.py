@@ -48,6 +48,7 @@ class Suite:
         arguments: additional arguments for pytest.
         in_memory: keep temporary files in `MEMORY` if possible, which is faster than a disk.
         env: additional environment variables.
+        python: the interpreter that runs pytest.
         coverage: measure and print the branch coverage of src/.
         sampled: the tests choose their faults with `sampling`.
         duplicates: files that `make test-all` leaves out, because another suite runs them in the
@@ -63,6 +64,7 @@ class Suite:
     arguments: tuple[str, ...] = ()
     in_memory: bool = False
     env: Mapping[str, str] = dataclasses.field(default_factory=dict)
+    python: str = sys.executable
     coverage: bool = False
     sampled: bool = False
     duplicates: tuple[str, ...] = ()
@@ -108,14 +110,18 @@ _NOT_QUICK = (
 _CONFORMANCE = "minijuju/tests/conformance"
 _ARCHIVE = "tests/functional/backup/test_archive.py"
 _CLOUDS = "tests/functional/backup/test_cloud_emulators.py"
+_QUICK = Suite(
+    ["tests/unit"],
+    arguments=(
+        *("-m", "not slow and not hypothesis", "-k", "not histories"),
+        *(f"--ignore=tests/unit/{path}" for path in _NOT_QUICK),
+    ),
+    in_memory=True,
+)
 SUITES = {
-    "quick": Suite(
-        ["tests/unit"],
-        arguments=(
-            *("-m", "not slow and not hypothesis", "-k", "not histories"),
-            *(f"--ignore=tests/unit/{path}" for path in _NOT_QUICK),
-        ),
-        in_memory=True,
+    "quick": _QUICK,
+    "charm-python": dataclasses.replace(
+        _QUICK, python=str(ROOT / "build/charm-python/bin/python")
     ),
     "unit": Suite(_UNIT, in_memory=True),
     "coverage": Suite(_UNIT, in_memory=True, coverage=True),
@@ -173,7 +179,7 @@ def run(name: str, arguments: list[str]) -> int:
     report = REPORTS / f"{name}.xml"
     report.unlink(missing_ok=True)
     tracer = ["-m", "coverage", "run"] if suite.coverage else []
-    command = [sys.executable, *tracer, "-m", "pytest", *select_paths(name, arguments)]
+    command = [suite.python, *tracer, "-m", "pytest", *select_paths(name, arguments)]
     command += [f"--junit-xml={report}", f"--timeout={suite.timeout}", "-q", "--durations=5"]
     command += [f"--numprocesses={suite.workers}", "--dist=loadfile", "--no-loadscope-reorder"]
     # xdist can hang after it replaces a crashed worker, so a crash ends the suite.

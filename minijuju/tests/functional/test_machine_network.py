@@ -124,3 +124,17 @@ def test_two_networks_do_not_overlap(net: network.Network, tmp_path: pathlib.Pat
     finally:
         other.down()
     assert other.bridge not in system.run("ip", "link")
+
+
+def test_destroyed_network_is_unreachable(tmp_path: pathlib.Path) -> None:
+    net = network.Network(tmp_path)
+    net.up()
+    address = net.address(0)
+    addresses = [str(each) for each in (address, net.address6(address)) if each]
+    try:
+        assert all(net.bridge in system.run("ip", "route", "get", each) for each in addresses)
+    finally:
+        net.down()
+    for each in addresses:  # This asks the kernel for the route, and sends nothing.
+        with pytest.raises(system.CommandError, match="No route to host"):
+            system.run("ip", "route", "get", each)

@@ -12,7 +12,7 @@ from minijuju.model import behaviour, errors
 from unit import world as worlds
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    pass
 
 CONFORMANCE = pathlib.Path(__file__).parents[1] / "conformance"
 
@@ -52,12 +52,11 @@ def test_behaviour_is_found_by_version(version: str, name: str) -> None:
 
 
 @pytest.fixture
-def juju4(tmp_path: pathlib.Path) -> Iterator[worlds.World]:
+def juju4(world: worlds.World) -> worlds.World:
     """A model that behaves like Juju 4."""
-    made = worlds.World(tmp_path)
-    with made.store.transaction():
-        made.state.model.agent_version = "4.0"
-    yield made
+    with world.store.transaction():
+        world.state.model.agent_version = "4.0"
+    return world
 
 
 def test_juju4_lists_removed_peer_until_agent_restarts(

@@ -1,6 +1,8 @@
 """The views: JSON that jubilant can parse, and tables for people."""
 
+import contextlib
 import json
+from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
 import jubilant
@@ -16,7 +18,13 @@ if TYPE_CHECKING:
 
 
 @pytest.fixture
-def state(tmp_path: pathlib.Path) -> store.ModelState:
+def records_store() -> Iterator[store.Store]:
+    with contextlib.closing(store.Store()) as made:
+        yield made
+
+
+@pytest.fixture
+def state(records_store: store.Store, tmp_path: pathlib.Path) -> store.ModelState:
     """A model with two applications, a subordinate, a relation, storage and secrets."""
     for name, text in {
         "metadata.yaml": "name: etcd\nprovides: {db: {interface: etcd}}\n"
@@ -26,7 +34,6 @@ def state(tmp_path: pathlib.Path) -> store.ModelState:
         "actions.yaml": "health: {description: Is it well}\n",
     }.items():
         (tmp_path / name).write_text(text)
-    records_store = store.Store()
     with records_store.transaction():
         model = records_store.new_model(records.Model(name="m", uuid="u-1"))
         model.charms.add("local:etcd-4", records.Charm("local:etcd-4", "etcd", 4, str(tmp_path)))
@@ -258,13 +265,22 @@ def test_status_table_marks_the_leader(state: store.ModelState) -> None:
     assert any(line.startswith("etcd:db") for line in table)
 
 
-def test_status_table_reports_empty_model() -> None:
-    records_store = store.Store()
+def test_status_table_reports_empty_model(records_store: store.Store) -> None:
     with records_store.transaction():
         empty = records_store.new_model(records.Model(name="void", uuid="u-2"))
     data = views.status.status(empty)
     assert (data["machines"], data["applications"]) == ({}, {})
     assert 'Model "void" is empty.' in formats.status_tables(data)
+
+
+def test_status_shows_failure_of_a_thread_until_it_works_again(state, capsys) -> None:
+    state.store.report_failure(OSError("no pidfd"))
+    data = views.status.status(state)
+    assert data["model"]["model-status"]["current"] == "error"
+    assert "no pidfd" in formats.status_tables(data)
+    assert "no pidfd" in capsys.readouterr().err
+    state.store.clear_failure()
+    assert views.status.status(state)["model"]["model-status"]["current"] == "available"
 
 
 def test_status_filter_keeps_named_units(state: store.ModelState) -> None:

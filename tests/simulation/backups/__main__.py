@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import argparse
 import collections
-import gc
 import multiprocessing
 import sys
 import time
@@ -14,11 +13,6 @@ from simulation.backups.world import Violation
 
 _BLOCK = 100
 _PRINTED = 20
-
-
-def _play_block(seeds: range) -> list[tuple[int, str]]:
-    with seams.installed() as root:
-        return [(seed, why) for seed in seeds if (why := history.play(root, seed))]
 
 
 def _show(seed: int) -> None:
@@ -46,9 +40,8 @@ def main() -> int:
     began, broken = time.monotonic(), []
     seeds = range(options.first, options.first + options.histories)
     blocks = [seeds[at : at + _BLOCK] for at in range(0, len(seeds), _BLOCK)]
-    gc.freeze()  # The imported modules would otherwise be scanned again and again.
     with multiprocessing.Pool(options.workers) as pool:
-        for found in pool.imap_unordered(_play_block, blocks):
+        for found in pool.imap_unordered(history.play_block, blocks):
             for seed, why in found[: max(_PRINTED - len(broken), 0)]:
                 print(f"seed {seed}: {why[:300]}", flush=True)
             broken += found

@@ -7,7 +7,7 @@ import shutil
 from typing import TYPE_CHECKING
 
 from backup.catalog import write_access
-from simulation.backups import duties, invariants, juju, leftovers, promises, store
+from simulation.backups import duties, invariants, juju, leftovers, promises, seams, store
 from simulation.backups.events import CALM, FAULTS, ORDINARY, Events
 from simulation.backups.world import CLOCK, DAY, HOUR, Violation, World
 
@@ -215,3 +215,9 @@ def play(
     except Exception as error:
         return f"the code crashes: {error!r}"
     return ""
+
+
+def play_block(seeds: range) -> list[tuple[int, str]]:
+    """Play the histories of some seeds in a worker process, and return each violation."""
+    with seams.installed() as root:
+        return [(seed, why) for seed in seeds if (why := play(root, seed))]

@@ -3,15 +3,13 @@
 import contextlib
 import re
 import time
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from minijuju.agent import hookcontext
 from minijuju.model import errors, records
 from minijuju.model.rules import relations
-
-if TYPE_CHECKING:
-    from minijuju.agent import protocols
-    from minijuju.model import store
+lazy from minijuju.agent import protocols
+lazy from minijuju.model import store
 
 EXEC = "juju-exec"
 KINDS: dict[str, tuple[type, ...]] = {

@@ -12,16 +12,13 @@ import signal
 import threading
 import time
 import traceback
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy import pathlib
 
 from minijuju.agent import actions, hookcontext, hooks, observe, process, protocols, services
 from minijuju.model import charm, errors, records, times
 from minijuju.model.rules import lifecycle, relations, resolver
-
-if TYPE_CHECKING:
-    import pathlib
-
-    from minijuju.model import store
+lazy from minijuju.model import store
 
 
 @dataclasses.dataclass

@@ -8,16 +8,13 @@ then applies either all of the writes or none.
 import dataclasses
 import secrets as tokens
 import time
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy import pathlib
+lazy from collections.abc import Callable
 
 from minijuju.model import errors, formats, records
 from minijuju.model.rules import leases, relations, secrets, storage
-
-if TYPE_CHECKING:
-    import pathlib
-    from collections.abc import Callable
-
-    from minijuju.model import charm, store
+lazy from minijuju.model import charm, store
 
 SEARCH_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/snap/bin"
 AGENTS_DIR = "/var/lib/juju/agents"

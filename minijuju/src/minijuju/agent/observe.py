@@ -2,13 +2,11 @@
 
 import hashlib
 import json
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from minijuju.model import records
 from minijuju.model.rules import leases, relations, resolver, secrets
-
-if TYPE_CHECKING:
-    from minijuju.model import store
+lazy from minijuju.model import store
 
 
 def _hash(value: Any) -> str:

@@ -7,11 +7,9 @@ import pathlib
 import selectors
 import signal
 import time
-from typing import TYPE_CHECKING, Any
-
-if TYPE_CHECKING:
-    import subprocess
-    from collections.abc import Callable
+from typing import Any
+lazy import subprocess
+lazy from collections.abc import Callable
 
 GRACE_SECONDS = 0.1
 """Seconds to keep reading output after a script exits, while its children hold the pipes open."""

@@ -1,15 +1,13 @@
 """Interfaces that let the agent's modules use the agent and its machine without import cycles."""
 
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import Any, Protocol
+lazy import contextlib
+lazy import pathlib
+lazy import subprocess
+lazy import threading
 
-if TYPE_CHECKING:
-    import contextlib
-    import pathlib
-    import subprocess
-    import threading
-
-    from minijuju.agent import hookcontext
-    from minijuju.model import records, store
+lazy from minijuju.agent import hookcontext
+lazy from minijuju.model import records, store
 
 
 class AgentStopped(Exception):

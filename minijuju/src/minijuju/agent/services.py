@@ -2,14 +2,12 @@
 
 import shutil
 import signal
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from minijuju.agent import hookcontext
 from minijuju.model import errors, records
 from minijuju.model.rules import spaces
-
-if TYPE_CHECKING:
-    from minijuju.agent import protocols
+lazy from minijuju.agent import protocols
 
 
 class Services:

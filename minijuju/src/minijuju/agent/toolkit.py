@@ -6,16 +6,13 @@ for a failure and 2 for invalid arguments, and errors go to stderr as `ERROR <te
 
 import dataclasses
 import json
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy from collections.abc import Callable
 
 import yaml
 
 from minijuju.model import charm, errors, formats
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from minijuju.agent import hookcontext
+lazy from minijuju.agent import hookcontext
 
 FORMATS = ("smart", "json", "yaml")
 

@@ -18,13 +18,10 @@ import socket
 import struct
 import threading
 import traceback
-from typing import TYPE_CHECKING
 
 from minijuju.agent import hooktools, toolkit
 from minijuju.model import errors, paths
-
-if TYPE_CHECKING:
-    from minijuju.agent import protocols
+lazy from minijuju.agent import protocols
 
 SOCKET = "agent.socket"
 LIMIT_BYTES = 64 * 2**20

@@ -4,9 +4,11 @@ import os
 import sys
 from typing import Any
 
-from minijuju.cli import argv
-from minijuju.controller import client
-from minijuju.model import errors, formats
+lazy import yaml
+
+lazy from minijuju.cli import argv
+lazy from minijuju.controller import client
+lazy from minijuju.model import errors, formats
 
 
 class Context:
@@ -123,8 +125,6 @@ def yaml_value(text: str) -> Any:
     Raises:
         yaml.YAMLError: the text is not valid YAML.
     """
-    import yaml
-
     return yaml.load(text, Loader=yaml_loader())
 
 
@@ -133,7 +133,6 @@ def yaml_loader() -> Any:
 
     Timestamps stay strings. So does `10:30`, which PyYAML would read as the base-60 number 630.
     """
-    import yaml
 
     class Loader(yaml.SafeLoader):
         def resolve(self, kind: Any, value: Any, implicit: Any) -> Any:
@@ -150,8 +149,6 @@ def read_yaml(path: str, *, as_text: bool = False) -> dict[str, Any]:
     Raises:
         errors.JujuError: the file cannot be read, or does not contain a map.
     """
-    import yaml
-
     try:
         text = read_file(path)
         data = yaml.load(text, Loader=yaml.BaseLoader) if as_text else yaml_value(text)

@@ -8,8 +8,11 @@ stderr. The exit code is 0 for success, 1 for an error, and 2 for an invalid com
 import importlib
 import os
 import sys
+lazy import inspect
 
 from minijuju.cli import argv
+lazy from minijuju.cli import context
+lazy from minijuju.model import errors, formats
 
 _MODEL = "model,m="
 _SHOW = "format= output,o="
@@ -190,8 +193,6 @@ def main(arguments: list[str] | None = None) -> int:
             file=sys.stderr,
         )
         return 2
-    from minijuju.model import errors
-
     try:
         return _run(command, words[1:])
     except argv.UsageError as error:
@@ -216,9 +217,6 @@ def _run(command: str, words: list[str]) -> int:
     if flags.enabled("help"):
         print(_usage([command]))
         return 0
-    from minijuju.cli import context
-    from minijuju.model import formats
-
     module, _, function = place.partition(".")
     action = getattr(importlib.import_module(f"minijuju.cli.commands.{module}"), function)
     try:
@@ -230,8 +228,6 @@ def _run(command: str, words: list[str]) -> int:
 
 
 def _usage(words: list[str]) -> str:
-    import inspect  # Imported here, because only --help needs it.
-
     command = ALIASES.get(words[0], words[0]) if words else ""
     if command in COMMANDS:
         place, spec = COMMANDS[command]

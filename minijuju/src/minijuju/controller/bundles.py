@@ -8,16 +8,12 @@ import contextlib
 import json
 import pathlib
 import shutil
-from typing import TYPE_CHECKING
+lazy from collections.abc import Iterator
 
 from minijuju.controller import deployment
 from minijuju.model import bundle, charm, errors, records
 from minijuju.model.rules import relations
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from minijuju.model import store
+lazy from minijuju.model import store
 
 
 class _DryRunError(Exception):

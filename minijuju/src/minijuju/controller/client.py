@@ -7,12 +7,12 @@ import pathlib
 import socket
 import sys
 import time
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy import subprocess
+lazy import threading
+lazy from collections.abc import Sequence
 
 from minijuju.model import errors, paths
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
 
 START_SECONDS = 20.0
 """How long to wait for a newly started daemon to accept connections."""
@@ -73,9 +73,6 @@ def _connect(directory: pathlib.Path, start: bool) -> socket.socket:
 def _start_daemon(directory: pathlib.Path) -> socket.socket:
     """Start the daemon, and return a connection to it."""
     # Imported here because it is rarely needed, and imports slow down every `juju status`.
-    import subprocess
-    import threading
-
     directory.mkdir(parents=True, exist_ok=True)
     with (directory / "daemon.log").open("ab") as log:
         process = subprocess.Popen(

@@ -16,12 +16,10 @@ import socket
 import sys
 import threading
 import traceback
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from minijuju.model import errors, paths
-
-if TYPE_CHECKING:
-    from minijuju.controller import controller
+lazy from minijuju.controller import controller
 
 
 class Server:
@@ -82,8 +80,6 @@ class Server:
 
 def main() -> int:
     """Run the controller for the home directory in `sys.argv[1]` until SIGTERM or SIGINT."""
-    from minijuju.controller import controller
-
     directory = pathlib.Path(sys.argv[1])
     lock = os.open(directory / "lock", os.O_CREAT | os.O_RDWR, 0o600)
     try:
@@ -93,6 +89,7 @@ def main() -> int:
     os.umask(0o022)
     directory.chmod(0o700)
     verbs = controller.Controller(directory)
+    threading.excepthook = lambda hook: verbs.store.report_failure(hook.exc_value or Exception())
     server = Server(directory, verbs)
     for number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(number, lambda *_: server.close())

@@ -8,13 +8,11 @@ import pathlib
 import re
 import shutil
 import uuid
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from minijuju.model import charm, errors, records
 from minijuju.model.rules import relations, spaces, storage
-
-if TYPE_CHECKING:
-    from minijuju.model import store
+lazy from minijuju.model import store
 
 DEFAULT_BASE = "ubuntu@24.04"
 

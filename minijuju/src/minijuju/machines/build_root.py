@@ -9,12 +9,10 @@ import shlex
 import shutil
 import subprocess
 import tempfile
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy from collections.abc import Generator, Mapping, Sequence
 
 from minijuju.machines import image_recipe, package_sources, system
-
-if TYPE_CHECKING:
-    from collections.abc import Generator, Mapping, Sequence
 
 UNMOUNT_MACHINES = """\
 while read -r source point type _; do

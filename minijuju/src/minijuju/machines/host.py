@@ -13,7 +13,8 @@ import subprocess
 import threading
 import time
 import traceback
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import Any, Protocol
+lazy from collections.abc import Callable, Mapping
 
 from minijuju.agent import agent, hookcontext, protocols, toolserver
 from minijuju.agent.process import open_pidfd
@@ -21,12 +22,8 @@ from minijuju.machines import juju_files
 from minijuju.machines.container import network
 from minijuju.model import records
 from minijuju.model.rules import spaces
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
-
-    from minijuju.machines import logs
-    from minijuju.model import store
+lazy from minijuju.machines import logs
+lazy from minijuju.model import store
 
 REBOOT_FLAGS = "/run/juju/reboot-monitor"
 RETRY_SECONDS = 5.0
@@ -147,11 +144,11 @@ class Host:
                 try:
                     self._reconcile()
                     self.reconciled, failures = True, 0
+                    self.state.store.clear_failure()
                     self.notify_waiters()
                 except protocols.AgentStopped:
                     pass
                 except Exception as error:
-                    traceback.print_exc()
                     failures += 1
                     self._report_error(error, RETRY_SECONDS * failures)
                 if self.removed:
@@ -161,9 +158,12 @@ class Host:
             self._stop_services()
 
     def _report_error(self, error: Exception, pause: float) -> None:
-        """Show a provisioning error in the machine's status, and retry after `pause` seconds."""
+        """Show an error in the status and the log, and retry after `pause` seconds."""
         record = self.record
-        if record and record.status.current != "running":
+        if record is None or record.status.current == "running":
+            self.state.store.report_failure(error)
+        else:
+            traceback.print_exception(error)
             self._machine = None
             self._set_status("provisioning error", str(error), agent="down")
         timer = threading.Timer(pause, self.wake)

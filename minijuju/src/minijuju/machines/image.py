@@ -14,12 +14,9 @@ import json
 import os
 import pathlib
 import sys
-from typing import TYPE_CHECKING
+lazy from collections.abc import Sequence
 
 from minijuju.machines import build_root, image_builder, image_recipe, system
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
 
 SELECTION = "image.json"
 """The file in a controller's home that holds the recipe for its new machines."""

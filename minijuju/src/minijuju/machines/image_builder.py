@@ -15,12 +15,9 @@ import subprocess
 import threading
 import time
 from collections.abc import Callable
-from typing import TYPE_CHECKING
+lazy from collections.abc import Generator
 
 from minijuju.machines import build_root, image_recipe, package_sources, system
-
-if TYPE_CHECKING:
-    from collections.abc import Generator
 
 REPOSITORY = "/usr/share/minijuju/repository"
 """The path of the local apt repository in a machine."""

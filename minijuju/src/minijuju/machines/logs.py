@@ -5,10 +5,8 @@ import contextlib
 import json
 import threading
 import time
-from typing import TYPE_CHECKING, Any
-
-if TYPE_CHECKING:
-    import pathlib
+from typing import Any
+lazy import pathlib
 
 LEVELS = {name: i for i, name in enumerate(("TRACE", "DEBUG", "INFO", "WARNING", "ERROR"))}
 LEVELS["CRITICAL"] = LEVELS["ERROR"]

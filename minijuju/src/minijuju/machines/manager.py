@@ -9,17 +9,13 @@ import pathlib
 import shutil
 import threading
 import time
-import traceback
-from typing import TYPE_CHECKING
 
 from minijuju.agent import agent
 from minijuju.machines import host, image, logs
 from minijuju.machines.container import disk, machine, network
 from minijuju.model import records
 from minijuju.model.rules import leases, lifecycle
-
-if TYPE_CHECKING:
-    from minijuju.model import store
+lazy from minijuju.model import store
 
 
 class Manager:
@@ -68,8 +64,9 @@ class Manager:
             pause: float | None = None
             try:
                 pause = self._reconcile()
-            except Exception:
-                traceback.print_exc()
+                self.store.clear_failure()
+            except Exception as error:
+                self.store.report_failure(error)
                 pause = 1.0
             with self.reconciled:
                 self.reconciled.notify_all()

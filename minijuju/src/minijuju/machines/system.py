@@ -9,10 +9,7 @@ import platform
 import shutil
 import subprocess
 import time
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Generator, Mapping, Sequence
+lazy from collections.abc import Callable, Generator, Mapping, Sequence
 
 TOOLS = {
     "systemd-nspawn": "systemd-container",

@@ -5,6 +5,8 @@ import json
 import re
 from typing import Any
 
+lazy import yaml
+
 type Row = list[str]
 
 
@@ -29,7 +31,6 @@ def _dumper() -> Any:
     otherwise be read as another type. PyYAML already matches Go in the other rules: it wraps at 80
     columns, and uses single quotes where YAML's syntax needs quoting.
     """
-    import yaml
 
     class Dumper(yaml.SafeDumper):
         def ignore_aliases(self, data: Any) -> bool:
@@ -48,8 +49,6 @@ def _dumper() -> Any:
 
 def yaml_text(data: Any) -> str:
     """Render `data` as YAML, keeping the order of its keys."""
-    import yaml
-
     text = yaml.dump(
         data, Dumper=_dumper(), sort_keys=False, default_flow_style=False, allow_unicode=True
     )

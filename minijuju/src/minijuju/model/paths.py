@@ -3,10 +3,7 @@
 import contextlib
 import os
 import pathlib
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
+lazy from collections.abc import Iterator
 
 
 def home() -> pathlib.Path:

@@ -7,10 +7,8 @@ keys of the stored JSON, so renaming a field loses its data. Times are Unix seco
 import dataclasses
 import hashlib
 import time
-from typing import TYPE_CHECKING, Any
-
-if TYPE_CHECKING:
-    import pathlib
+from typing import Any
+lazy import pathlib
 
 ALIVE = "alive"
 DYING = "dying"

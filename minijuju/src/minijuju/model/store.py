@@ -10,15 +10,14 @@ import dataclasses
 import json
 import sqlite3
 import threading
+import traceback
 import types
 import typing
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy import pathlib
+lazy from collections.abc import Callable, Iterator
 
 from minijuju.model import behaviour, errors, records
-
-if TYPE_CHECKING:
-    import pathlib
-    from collections.abc import Callable, Iterator
 
 type Change = tuple[str, str, str, str | None]
 """A changed row: its scope (model UUID), table, key, and JSON body, or None if it was removed."""
@@ -226,6 +225,8 @@ class Store:
         self.models: Table[records.Model] = Table(records.Model, self, "", "models")
         self.states: dict[str, ModelState] = {}
         self.listeners: list[Callable[[set[str]], None]] = []
+        self.failures: dict[str, str] = {}
+        """The unexpected error of each of the controller's threads, by the thread's name."""
         self._wake: set[str] = set()
         self._quiet = True
         self._database = sqlite3.connect(
@@ -399,6 +400,17 @@ class Store:
                 "SELECT value FROM settings WHERE key=?", (key,)
             ).fetchone()
         return row[0] if row else ""
+
+    def report_failure(self, error: BaseException) -> None:
+        """Log an unexpected error of the calling thread, and show it in every model's status."""
+        traceback.print_exception(error)
+        with self.lock:
+            self.failures[threading.current_thread().name] = repr(error)
+
+    def clear_failure(self) -> None:
+        """Record that the calling thread works again."""
+        with self.lock:
+            self.failures.pop(threading.current_thread().name, None)
 
     def close(self) -> None:
         """Close the database."""

@@ -11,15 +11,13 @@ import pathlib
 import shutil
 import subprocess
 import sys
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy from collections.abc import Callable, Iterator
 
 import jubilant
 import pytest
 
 from minijuju.testing import entering, hurting, packing
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
 
 LOG_LINES = 200
 """The number of debug-log lines to show when a test fails."""

@@ -3,10 +3,8 @@
 import functools
 import json
 import subprocess
-from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    import jubilant
+lazy import jubilant
 
 LXC = {
     "kill": ("stop", "--force"),

@@ -7,12 +7,10 @@ import shutil
 import subprocess
 import tempfile
 import zipfile
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy from collections.abc import Iterable, Mapping
 
 import yaml
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
 
 EXECUTABLE = 0o100755
 PLAIN = 0o100644

@@ -120,7 +120,7 @@ def test_tar_link_is_not_followed(tmp_path, kind):
 
 def test_huge_tar_entry_is_rejected_from_its_header(tmp_path):
     header = entry("zeros", size=1 << 32).tobuf()
-    assert rejection(tmp_path, gzip.compress(header + bytes(1 << 16))).reason is UnpackReason.LIMIT
+    assert rejection(tmp_path, gzip.compress(header + bytes(1 << 20))).reason is UnpackReason.LIMIT
 
 
 def test_huge_tar_header_is_not_loaded(tmp_path):

@@ -249,7 +249,7 @@ def test_shared_directory_keeps_both_snapshots(tmp_path, monkeypatch):
     """`juju run etcd/0 etcd/1 snapshot target=/mnt/shared` starts both in the same second."""
     now = datetime.datetime(2026, 11, 26, 8, 8, 24, tzinfo=datetime.UTC)
     clock = types.SimpleNamespace(now=lambda _: now)
-    told = types.SimpleNamespace(datetime=clock, timezone=datetime.timezone)
+    told = types.SimpleNamespace(datetime=clock, UTC=datetime.UTC)
     monkeypatch.setattr(snapshot_command, "datetime", told)
     monkeypatch.setattr(snapshot, "verify", lambda path, **_: info(path))
     status = types.SimpleNamespace(db_size=len(GOOD))

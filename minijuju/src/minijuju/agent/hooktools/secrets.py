@@ -1,16 +1,13 @@
 """Hook tools for secrets."""
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy from collections.abc import Mapping
 
 import yaml
 
 from minijuju.agent import toolkit
 from minijuju.model import errors, records
 from minijuju.model.rules import leases, secrets
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-
 
 CONTENT = "label description expire rotate owner file"
 

@@ -1,12 +1,12 @@
 """Commands for applications, units, relations, resources, storage and machines."""
 
 import os
-import re
 from typing import Any
+lazy import re
 
-from minijuju.cli import argv, context
-from minijuju.cli.commands import models
-from minijuju.model import errors, formats
+lazy from minijuju.cli import argv, context
+lazy from minijuju.cli.commands import bundles, models
+lazy from minijuju.model import errors, formats
 
 UNIT = re.compile(r"^[a-z][a-z0-9-]*/\d+$")
 
@@ -94,8 +94,6 @@ def deploy(ctx: context.Context) -> int:
     ctx.require_at_most(2)
     charm = _charm_path(ctx.arguments[0])
     if bundle_file := _bundle_file(charm):
-        from minijuju.cli.commands import bundles
-
         return bundles.deploy_bundle(ctx, bundle_file)
     if rejected := [f"--{flag}" for flag in ("map-machines", "overlay") if ctx.flags.given(flag)]:
         raise errors.JujuError(

@@ -1,8 +1,8 @@
 """The `deploy` command, when its argument is a bundle."""
 
-from minijuju.cli import argv, bundle_files, context
-from minijuju.cli.commands import models
-from minijuju.model import bundle, errors
+lazy from minijuju.cli import argv, bundle_files, context
+lazy from minijuju.cli.commands import models
+lazy from minijuju.model import bundle, errors
 
 _CHARM_ONLY_FLAGS = (
     "attach-storage",

@@ -1,18 +1,18 @@
 """Commands for models, spaces and the controller, and minijuju's own `up`, `down` and `chaos`."""
 
-import contextlib
-import json
 import os
-import shutil
-import signal
-import time
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy import concurrent.futures
+lazy import contextlib
+lazy import json
+lazy import pathlib
+lazy import shutil
+lazy import signal
+lazy import time
 
-from minijuju.cli import argv, context
-from minijuju.model import behaviour, errors, formats, paths
-
-if TYPE_CHECKING:
-    import pathlib
+lazy from minijuju.cli import argv, context
+lazy from minijuju.machines import image, system
+lazy from minijuju.model import behaviour, errors, formats, paths
 
 CLIENT_VERSION = behaviour.for_version(behaviour.DEFAULT).version
 GIT_COMMIT = "minijuju"
@@ -33,8 +33,6 @@ DOWN_SECONDS = 120.0
 
 def require_host() -> None:
     """Raise `errors.JujuError` if this host cannot run machines."""
-    from minijuju.machines import system
-
     try:
         system.require()
     except system.Error as error:
@@ -43,8 +41,6 @@ def require_host() -> None:
 
 def ensure_image() -> None:
     """Select the image for new machines. If it must be built, report the progress on stderr."""
-    from minijuju.machines import image, system
-
     began = time.monotonic()
 
     def report(step: str) -> None:
@@ -202,8 +198,6 @@ def whoami(ctx: context.Context) -> int:
 
 def version(ctx: context.Context) -> int:
     """Show the Juju client version that minijuju reports: `version [--all]`."""
-    from minijuju.machines import system
-
     text = f"{CLIENT_VERSION}-ubuntu-{system.architecture()}"
     if not ctx.flags.enabled("all"):
         form = ctx.flags.text("format", "smart")
@@ -404,8 +398,6 @@ def chaos(ctx: context.Context) -> int:
             leave_mib=ctx.flags.integer("leave-mib", 0),
             iops=ctx.flags.integer("iops", 0),
         )
-
-    import concurrent.futures  # Imported here to keep the other commands fast.
 
     with concurrent.futures.ThreadPoolExecutor(len(machines)) as pool:
         for warning in filter(None, (pool.map if action == "kill" else map)(inject, machines)):

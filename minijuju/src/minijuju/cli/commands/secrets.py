@@ -2,8 +2,8 @@
 
 from typing import Any
 
-from minijuju.cli import argv, context
-from minijuju.model import formats
+lazy from minijuju.cli import argv, context
+lazy from minijuju.model import formats
 
 
 def _content(ctx: context.Context, words: list[str]) -> dict[str, str]:

@@ -1,10 +1,10 @@
 """Commands that show a model's status, units, actions, machines and logs."""
 
-import time
 from typing import Any
+lazy import time
 
-from minijuju.cli import argv, context
-from minijuju.model import errors, formats
+lazy from minijuju.cli import argv, context
+lazy from minijuju.model import errors, formats
 
 _LOG_COLUMNS = ("entity", "time", "level", "module", "message")
 

@@ -1,11 +1,14 @@
 """Commands that run actions and shell commands, and copy files to and from machines."""
 
 import os
-import re
 from typing import Any
+lazy import re
 
-from minijuju.cli import argv, context
-from minijuju.model import errors, formats
+lazy import yaml
+
+lazy from minijuju.cli import argv, context
+lazy from minijuju.controller.views import tasks
+lazy from minijuju.model import errors, formats
 
 RUN_SECONDS = 60.0
 EXEC_SECONDS = 300.0
@@ -47,8 +50,6 @@ def _params(ctx: context.Context, words: list[str]) -> dict[str, Any]:
 def _parse_value(value: str, as_text: bool) -> Any:
     if as_text or not value:  # An empty value is an empty string, not null.
         return value
-    import yaml
-
     try:
         return context.yaml_value(value)
     except yaml.YAMLError as error:
@@ -166,8 +167,6 @@ def _report_scheduled(operation: str, tasks: list[dict[str, str]]) -> int:
 
 
 def _print_results(ctx: context.Context, done: list[dict[str, Any]]) -> None:
-    from minijuju.controller.views import tasks
-
     shown = {task["receiver"]: tasks.format_task(task) for task in done}
     if ctx.flags.text("format", "plain") != "plain":
         ctx.write_output(shown)

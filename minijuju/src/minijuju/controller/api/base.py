@@ -1,12 +1,9 @@
 """The state that all API methods share: the store and the machine manager."""
 
-from typing import TYPE_CHECKING
+lazy import pathlib
 
 from minijuju.machines import manager
 from minijuju.model import errors, store
-
-if TYPE_CHECKING:
-    import pathlib
 
 
 class ApiBase:

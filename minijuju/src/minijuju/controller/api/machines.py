@@ -8,7 +8,7 @@ import selectors
 import shutil
 import subprocess
 import tarfile
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from minijuju.agent import actions
 from minijuju.agent.process import open_pidfd
@@ -16,12 +16,9 @@ from minijuju.controller import deployment
 from minijuju.controller.api.base import ApiBase
 from minijuju.model import errors, records
 from minijuju.model.rules import lifecycle, spaces
-
-if TYPE_CHECKING:
-    from minijuju.machines import host
-    from minijuju.machines.container import machine
-    from minijuju.model import store
-
+lazy from minijuju.machines import host
+lazy from minijuju.machines.container import machine
+lazy from minijuju.model import store
 
 PROVISIONING_SECONDS = 30.0
 """How long a command waits for a machine that is still being provisioned."""

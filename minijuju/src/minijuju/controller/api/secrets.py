@@ -1,13 +1,9 @@
 """API methods for user secrets."""
 
-from typing import TYPE_CHECKING
-
 from minijuju.controller.api.base import ApiBase
 from minijuju.model import errors, records
 from minijuju.model.rules import secrets
-
-if TYPE_CHECKING:
-    from minijuju.model import store
+lazy from minijuju.model import store
 
 
 class SecretApi(ApiBase):

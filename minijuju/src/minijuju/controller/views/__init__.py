@@ -4,12 +4,10 @@ Each view takes a `store.ModelState` and the controller, and returns the structu
 prints as JSON. A view of all models gets the `store.Store` instead of a `store.ModelState`.
 """
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy from collections.abc import Callable
 
 from minijuju.controller.views import applications, models, secrets, status, tasks
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 BY_NAME: dict[str, Callable[..., Any]] = {
     "actions": applications.actions,

@@ -1,14 +1,12 @@
 """Views of an application or a unit: its relations, options, actions and resources."""
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from minijuju.controller.views import charm_files
 from minijuju.controller.views import status as status_views
 from minijuju.machines import system
 from minijuju.model import records, times
-
-if TYPE_CHECKING:
-    from minijuju.model import store
+lazy from minijuju.model import store
 
 
 def show_unit(

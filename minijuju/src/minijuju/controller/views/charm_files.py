@@ -2,14 +2,12 @@
 
 import functools
 import pathlib
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import yaml
 
 from minijuju.model import records
-
-if TYPE_CHECKING:
-    from minijuju.model import store
+lazy from minijuju.model import store
 
 
 @functools.lru_cache(maxsize=256)

@@ -1,13 +1,10 @@
 """Views of the controller's models."""
 
 import os
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from minijuju.model import records, times
-
-if TYPE_CHECKING:
-    from minijuju.model import store
-
+lazy from minijuju.model import store
 
 CONTROLLER = "minijuju"
 CLOUD = "localhost"

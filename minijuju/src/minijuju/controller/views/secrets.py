@@ -1,13 +1,10 @@
 """Views of charm secrets and user secrets."""
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy from collections.abc import Iterable
 
 from minijuju.model import errors, records, times
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from minijuju.model import store
+lazy from minijuju.model import store
 
 
 def secrets(state: store.ModelState, controller: Any = None, *, owner: str = "") -> dict[str, Any]:

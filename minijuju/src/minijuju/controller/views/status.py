@@ -2,17 +2,14 @@
 
 import os
 import time
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from minijuju.controller.views import charm_files
 from minijuju.controller.views import models as model_views
 from minijuju.machines import system
 from minijuju.machines.container import network
 from minijuju.model import formats, records, times
-
-if TYPE_CHECKING:
-    from minijuju.model import store
-
+lazy from minijuju.model import store
 
 _WORST_FIRST = ("error", "blocked", "maintenance", "waiting", "active", "terminated", "unknown")
 
@@ -27,10 +24,7 @@ def status(state: store.ModelState, controller: Any = None) -> dict[str, Any]:
             "cloud": model_views.CLOUD,
             "region": model_views.REGION,
             "version": state.behaviour.version,
-            "model-status": {
-                "current": "available" if state.model.life == records.ALIVE else "destroying",
-                "since": times.format_for_status(state.model.created),
-            },
+            "model-status": _model_status(state),
             "sla": "unsupported",
         },
         "machines": machines(state),
@@ -295,3 +289,12 @@ def storage(state: store.ModelState, controller: Any = None) -> dict[str, Any]:
         key = f"{instance.machine}/{instance.number}" if bound else str(instance.number)
         filesystems[key] = filesystem
     return {"storage": instances, "filesystems": filesystems}
+
+
+def _model_status(state: store.ModelState) -> dict[str, str]:
+    since = times.format_for_status(state.model.created)
+    if failures := state.store.failures:
+        message = "; ".join(f"thread {name} failed: {error}" for name, error in failures.items())
+        return {"current": "error", "message": message, "since": since}
+    current = "available" if state.model.life == records.ALIVE else "destroying"
+    return {"current": current, "since": since}

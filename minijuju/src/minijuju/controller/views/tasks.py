@@ -1,11 +1,9 @@
 """Views of tasks and operations."""
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from minijuju.model import errors, formats, records, times
-
-if TYPE_CHECKING:
-    from minijuju.model import store
+lazy from minijuju.model import store
 
 
 def task(state: store.ModelState, controller: Any = None, *, task: str) -> dict[str, Any]:

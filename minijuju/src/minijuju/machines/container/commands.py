@@ -2,12 +2,10 @@
 
 import abc
 import subprocess
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy from collections.abc import Mapping, Sequence
 
 from minijuju.machines import system
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
 
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/snap/bin"
 """The PATH of a login shell in a machine."""

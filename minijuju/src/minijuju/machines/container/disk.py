@@ -7,12 +7,9 @@ import os
 import pathlib
 import shutil
 import struct
-from typing import TYPE_CHECKING
 
 from minijuju.machines import system
-
-if TYPE_CHECKING:
-    from minijuju.machines.container import control_group
+lazy from minijuju.machines.container import control_group
 
 DEFAULT_SIZE = 20 * 1024**3
 """The default size of a disk in bytes. The file on the host is sparse."""

@@ -5,12 +5,10 @@ import subprocess
 import sys
 import threading
 import uuid
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from minijuju.machines import system
-
-if TYPE_CHECKING:
-    from minijuju.machines.container import control_group
+lazy from minijuju.machines.container import control_group
 
 _INSIDE_SCRIPT = pathlib.Path(__file__).parents[1] / "inside.py"
 _REBOOTED = 133  # The exit code of `systemd-nspawn --keep-unit` when the machine reboots.

@@ -19,16 +19,13 @@ import shutil
 import signal
 import time
 import uuid
-from typing import TYPE_CHECKING
+lazy from collections.abc import Generator, Iterable
 
 from minijuju.machines import system
 from minijuju.machines.container import commands, control_group, launcher
 from minijuju.machines.container import disk as disks
 from minijuju.machines.container import network as networks
 from minijuju.machines.container import spec as specs
-
-if TYPE_CHECKING:
-    from collections.abc import Generator, Iterable
 
 RUN_DIRECTORY = "/var/lib/minijuju"
 """The path at which `Machine.run_dir` is mounted in the machine."""

@@ -2,7 +2,8 @@
 
 Each network has a /22 from 198.18.0.0/15, which RFC 2544 reserves and which is never routed, and a
 /64 of unique local IPv6 addresses. The host has the first address of both. There is no route to
-the outside.
+the outside. On the host, both ranges are unreachable wherever no bridge has them, so that traffic
+to a destroyed model never follows the default route.
 """
 
 import contextlib
@@ -11,20 +12,20 @@ import hashlib
 import ipaddress
 import json
 import pathlib
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import Any, Protocol
+lazy from collections.abc import Iterable
 
 from minijuju.machines import system
 
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
 RANGE = ipaddress.IPv4Network("198.18.0.0/15")
+RANGE6 = ipaddress.IPv6Network("fd6d:6a75::/32")
 PREFIX = 22
 """The prefix length of a model's network, which has 1,024 addresses."""
 INTERFACE = "eth0"
 """The interface's name in a machine, as on LXD. It is renamed from systemd-nspawn's `host0`."""
 
 _NEIGHBOURS = "icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert }"
+_LAST_RESORT = 65535  # A route metric. It lets the host keep a route of its own for a range.
 _HOST_LOCK = pathlib.Path("/run/lock/minijuju-network.lock")
 
 
@@ -74,7 +75,7 @@ class Network:
         self.bridge = f"mj{digest[:8]}"
         self._table = f"minijuju_{digest[:8]}"
         self._mac = f"02:{digest[:2]}:{digest[2:4]}:{digest[4:6]}:{digest[6:8]}:01"
-        self._ula = ipaddress.IPv6Network(f"fd{digest[:2]}:{digest[2:6]}:{digest[6:10]}::/64")
+        self._ula = ipaddress.IPv6Network((RANGE6[int(digest[:8], 16) << 64], 64))
 
     @property
     def _file(self) -> pathlib.Path:
@@ -178,6 +179,9 @@ class Network:
         ]
         if state.ipv6:
             lines.append(f"address add {self._ula[1]}/64 dev {self.bridge} nodad")
+        # A bridge's own route is more specific. These routes outlast it, until the host reboots.
+        ranges = (RANGE, RANGE6) if state.ipv6 else (RANGE,)
+        lines += [f"route replace unreachable {each} metric {_LAST_RESORT}" for each in ranges]
         lines.append(f"link set {self.bridge} up")
         system.run("ip", "-batch", "-", stdin="\n".join(lines) + "\n")
         self._allow_in_firewall()

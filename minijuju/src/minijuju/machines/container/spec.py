@@ -2,12 +2,9 @@
 
 import dataclasses
 import json
-from typing import TYPE_CHECKING
+lazy import pathlib
 
 from minijuju.machines import system
-
-if TYPE_CHECKING:
-    import pathlib
 
 FILE = "machine.json"
 

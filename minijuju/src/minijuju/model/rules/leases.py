@@ -7,14 +7,10 @@ term is 60 seconds, unless the model option `minijuju-lease-seconds` overrides i
 
 import random
 import time
-from typing import TYPE_CHECKING
+lazy from collections.abc import Callable
 
 from minijuju.model import records
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from minijuju.model import store
+lazy from minijuju.model import store
 
 TERM_SECONDS = 60.0
 

@@ -6,13 +6,10 @@ controller calls `force_remove_unit`.
 """
 
 import time
-from typing import TYPE_CHECKING
 
 from minijuju.model import records
 from minijuju.model.rules import leases, relations, storage
-
-if TYPE_CHECKING:
-    from minijuju.model import store
+lazy from minijuju.model import store
 
 
 def destroy_unit(

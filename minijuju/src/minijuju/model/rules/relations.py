@@ -6,13 +6,10 @@ must be called in a transaction. The rules follow `apiserver/facades/agent/unite
 """
 
 import pathlib
-from typing import TYPE_CHECKING
 
 from minijuju.model import charm, errors, records
 from minijuju.model.rules import spaces
-
-if TYPE_CHECKING:
-    from minijuju.model import store
+lazy from minijuju.model import store
 
 
 def application_meta(state: store.ModelState, application: str) -> charm.Meta:

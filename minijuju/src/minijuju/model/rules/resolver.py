@@ -8,12 +8,9 @@ delivered, and two changes to the same value are delivered as one.
 
 import dataclasses
 import random
-from typing import TYPE_CHECKING
+lazy from collections.abc import Iterator, Mapping, Sequence
 
 from minijuju.model import records
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping, Sequence
 
 
 @dataclasses.dataclass(frozen=True)

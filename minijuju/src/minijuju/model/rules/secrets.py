@@ -13,15 +13,12 @@ import json
 import os
 import re
 import time
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy from collections.abc import Iterator, Mapping
 
 from minijuju.model import errors, records, times
 from minijuju.model.rules import leases
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
-
-    from minijuju.model import store
+lazy from minijuju.model import store
 
 KEY = re.compile(r"[a-z](?:-?[a-z0-9]){2,}")
 URI = re.compile(r"(?:secret:(?://[^/]+/)?)?[0-9a-v]{20}(?:#.*)?")

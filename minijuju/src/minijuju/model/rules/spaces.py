@@ -4,14 +4,11 @@ A model has one IPv4 subnet and one IPv6 subnet, and each machine has an address
 subnets are in the space `alpha` until `add-space` moves them.
 """
 
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import Any, Protocol
+lazy from collections.abc import Iterable
 
 from minijuju.model import errors
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from minijuju.model import records
+lazy from minijuju.model import records
 
 ALPHA = "alpha"
 

@@ -8,15 +8,11 @@ outlives its unit.
 import re
 import time
 import uuid
-from typing import TYPE_CHECKING
+lazy import pathlib
 
 from minijuju.model import charm, errors, records
 from minijuju.model.rules import relations
-
-if TYPE_CHECKING:
-    import pathlib
-
-    from minijuju.model import store
+lazy from minijuju.model import store
 
 MACHINE_POOLS = ("rootfs", "tmpfs", "loop")
 DEFAULT_POOL = "rootfs"
