@@ -21,7 +21,7 @@ ALLOW_OUTDATED :=
 VERSION :=
 
 .DEFAULT_GOAL := help
-.PHONY: help demo demo-down quick test test-all lint static format unit coverage histories mutants functional clouds releases core core-package core-26-04 dist-check integration juju-four faults proof bench docs pack dist lock etcd-version clean setup setup-tests check-machines machines
+.PHONY: help demo demo-down quick test test-all lint static format unit charm-python coverage histories mutants functional clouds releases core core-package core-26-04 dist-check integration juju-four faults proof bench docs pack dist lock etcd-version clean setup setup-tests check-machines machines
 
 ##@ Get started
 
@@ -62,6 +62,10 @@ docs: setup ## Build the manual in build/docs; warnings and broken links are err
 
 unit: setup ## Run all unit tests (PYTEST="-k word" passes arguments to pytest)
 	@$(AS_OWNER) $(PYTHON) scripts/suite.py run unit $(PYTEST)
+
+charm-python: setup ## Run the fast unit tests on Python 3.12, which runs the charm on Ubuntu 24.04
+	@$(AS_OWNER) scripts/setup charm-python
+	@$(AS_OWNER) $(PYTHON) scripts/suite.py run charm-python $(PYTEST)
 
 coverage: setup ## Run the unit tests and print the branch coverage of src/
 	@$(AS_OWNER) $(PYTHON) scripts/suite.py run coverage $(PYTEST)

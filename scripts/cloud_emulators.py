@@ -8,7 +8,7 @@ import sys
 import go_toolchain
 import releases
 
-_AZURITE_VERSION = "3.35.0"  # runs on the Node.js of Debian and Ubuntu, unlike the latest
+_AZURITE_VERSION = "3.38.0"
 _GCS_VERSION = "v1.56.1"
 _FOLDER = pathlib.Path(__file__).resolve().parents[1] / "build" / "cloud-emulators"
 _AZURITE_FOLDER = _FOLDER / f"azurite-{_AZURITE_VERSION}"

@@ -4,6 +4,8 @@
 metric label and in the result of `health`.
 """
 
+from __future__ import annotations
+
 from typing import TYPE_CHECKING
 
 import msgspec

@@ -107,6 +107,17 @@ _NOT_QUICK = (
     "test_fuzz_targets.py",
 )
 """The parts of tests/unit that `make quick` leaves to `make test`, because they take longest."""
+_TOOLS = (
+    "relations/test_operator_clients.py",
+    "test_action_handlers.py",
+    "test_benchmark_*.py",
+    "test_demo.py",
+    "test_doc*.py",
+    "test_juju_four_charm.py",
+    "test_layers.py",
+    "test_*_script.py",
+)
+"""The parts of tests/unit that import minijuju or a script, and so need the newest Python."""
 _CONFORMANCE = "minijuju/tests/conformance"
 _ARCHIVE = "tests/functional/backup/test_archive.py"
 _CLOUDS = "tests/functional/backup/test_cloud_emulators.py"
@@ -121,7 +132,9 @@ _QUICK = Suite(
 SUITES = {
     "quick": _QUICK,
     "charm-python": dataclasses.replace(
-        _QUICK, python=str(ROOT / "build/charm-python/bin/python")
+        _QUICK,
+        arguments=(*_QUICK.arguments, *(f"--ignore-glob=tests/unit/{path}" for path in _TOOLS)),
+        python=str(ROOT / "build/charm-python/bin/python"),
     ),
     "unit": Suite(_UNIT, in_memory=True),
     "coverage": Suite(_UNIT, in_memory=True, coverage=True),
