@@ -91,6 +91,10 @@ STATE_FILES = {
         "The charm is killing etcd on purpose, so systemd's report of a failure needs no hook.",
         "One more hook runs.",
     ),
+    "/run/etcd-charm/converted-options": (
+        "The options that were in force before a refresh, until the leader has recorded them.",
+        "They are converted again.",
+    ),
     "/run/etcd-charm/failed-options": (
         "The fingerprint of options with which etcd failed at a restart.",
         "Those options may be tried again.",

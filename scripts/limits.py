@@ -82,7 +82,7 @@ def platform() -> Rows:
 
 def inputs() -> Rows:
     """Return the limits on options, parameters and the data of other applications."""
-    declared = [*settings.OPTIONS.values(), settings._CLIENT_ADDRESS]
+    declared = settings.BY_NAME.values()
     lists = sorted(each.name for each in declared if each.max_length == lengths.LIST)
     schemas = [
         each for name in parameters.declarations() for each in parameters.schemas(name).items()

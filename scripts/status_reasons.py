@@ -391,10 +391,11 @@ REASONS: Mapping[str, Reason] = {
     ),
     "configuration": Reason(
         "blocked",
-        ("… set it to …", "etcd cannot start with …"),
+        ("Invalid …", "etcd cannot start with …"),
         "An option is not valid, or could mean two things.",
-        "etcd keeps the previous values, and no backup expires.",
-        "Set the option as the message says.",
+        "Only that option's [group](values.md#refused-values) keeps its previous values. Backups, "
+        "repairs and actions continue.",
+        "Set the option as the message says. `health` lists every refused value.",
     ),
     "relation": Reason(
         "blocked",

@@ -172,6 +172,7 @@ class EtcdCharm(ops.CharmBase):
                     self.peers.ensure_authorities()  # Other units need the CAs in their next hook.
             # Juju skips `upgrade-charm` on a unit that it refreshes while a hook is failing.
             unmigrated = any(path.exists() for path in keeper_files.list_old_paths())
+            unmigrated = unmigrated or config_rollout.awaits_conversion(self.peers)
             if isinstance(event, ops.UpgradeCharmEvent) or unmigrated:
                 self._migrate()
             install.ensure(self, self.peers, event, fresh)
@@ -209,7 +210,10 @@ class EtcdCharm(ops.CharmBase):
         from hook.lifecycle import migration
 
         migration.run(
-            self.certificates.has_signed, lambda: self.build_node().settings.certificate_key_type
+            self.peers,
+            self.config,
+            self.certificates.has_signed,
+            lambda: self.build_node().settings.certificate_key_type,
         )
 
     def _ignores(self, event: ops.EventBase) -> bool:
@@ -285,7 +289,6 @@ class EtcdCharm(ops.CharmBase):
 
         Raises:
             ForeignEtcdError: this machine's etcd belongs to something other than this unit.
-            SettingsError: the options are invalid.
             PeerError: the peer relation cannot be read.
             DataError: the storage or disk that holds this unit's data is not mounted.
         """

@@ -35,7 +35,7 @@ jobs:
       - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - run: pipx run uv export --quiet --frozen --no-dev --no-emit-workspace --output-file charm.txt
+      - run: pipx run uv export --quiet --frozen --no-dev --no-emit-project --output-file charm.txt
       - run: pipx run pip-audit==2.10.1 --strict --disable-pip --requirement charm.txt
 
   tool-updates:

@@ -178,8 +178,9 @@ class Config(msgspec.Struct, frozen=True):
         export_sequence: the number of the newest update for a standby, or 0.
         local_snapshot_interval: seconds between local snapshots, or 0 to disable them.
         local_snapshot_cron: as `cron`, for local snapshots.
-        keeps_local_snapshots: an option is refused, so nothing expires. Local snapshots still
-            give way on a full disk.
+        keeps_local_snapshots: their interval is refused, so none expires. They still give way on a
+            full disk.
+        keeps_backups: an option that decides the retention is refused, so no backup expires.
     """
 
     unit: str
@@ -227,6 +228,7 @@ class Config(msgspec.Struct, frozen=True):
     local_snapshot_interval: float = 0.0
     local_snapshot_cron: str = ""
     keeps_local_snapshots: bool = False
+    keeps_backups: bool = False
 
     def to_json(self) -> str:
         """Return the text that a child process is given."""
@@ -296,8 +298,7 @@ class Config(msgspec.Struct, frozen=True):
         identity = self.application, self.model, self.model_uuid, self.token
         restore = self.restored_from, self.owner_wrote_at
         retention = RetentionOptions(self.retention, self.archive_retention)
-        refused = self.keeps_local_snapshots  # The options are then not the operator's.
-        options = None if refused else retention, self.interval <= 0
+        options = None if self.keeps_backups else retention, self.interval <= 0
         return Claimant(*identity, *restore, self.generation, *options)
 
     @property
@@ -366,6 +367,8 @@ class Inputs(msgspec.Struct, frozen=True):
         auth_recorded: the peer relation records that authentication is enabled. Only the Juju
             leader keeps this current.
         checked_remote: the fingerprint of the remote that last passed a write, read and delete.
+        useless_remote: the fingerprint and the folder of a new remote that failed that test, and
+            has no backups that could be read. Commands then use the previous remote.
     """
 
     mode: Mode
@@ -377,6 +380,7 @@ class Inputs(msgspec.Struct, frozen=True):
     scrapers: str = ""
     auth_recorded: bool = False
     checked_remote: str = ""
+    useless_remote: str = ""
 
     @property
     def config(self) -> Config:

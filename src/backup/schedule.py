@@ -44,6 +44,10 @@ _PERIODS = {
 }
 _RULES = ("last", *_PERIODS, "age")
 _NEXT_RULE = re.compile(r"[\s,;]+(?=[a-z]+ ?=)")
+_COUNT = re.compile(r"\bcount ?=", re.IGNORECASE)
+BARE_AGE = re.compile(r"\bage ?= ?([0-9]+)(?=[ ,;]*$|[ ,;]+[a-z]+ ?=)", re.IGNORECASE)
+"""An `age` rule whose number has no unit."""
+_USUAL_AGES = (durations.DAY, 10 * durations.YEAR)
 
 
 class ScheduleProgress(msgspec.Struct, frozen=True):
@@ -90,10 +94,15 @@ class Schedule(msgspec.Struct, frozen=True):
         if values_cron.is_expression(text):
             expression = values_cron.parse(text)
             return cls(values_cron.gap_range(expression)[1], expression)
-        seconds = durations.parse_with_unit(text, units=("h", "min", "s"), least=MIN_INTERVAL)
+        seconds = durations.parse(cls.add_unit(text))
         if 0 < seconds < MIN_INTERVAL:
             raise InvalidValueError(f"Use at least {MIN_INTERVAL:.0f}s, or off")
         return cls(seconds)
+
+    @staticmethod
+    def add_unit(text: str) -> str:
+        """Return an interval with its unit. See `durations.add_unit`."""
+        return durations.add_unit(text, ("h", "min", "s"), (MIN_INTERVAL, durations.MONTH))
 
     def due_at(self, progress: ScheduleProgress, seed: str, now: float) -> float:
         """Return when to attempt the next backup, or infinity if backups are off.
@@ -241,7 +250,7 @@ class Retention(msgspec.Struct, frozen=True):
         Raises:
             InvalidValueError: a rule is unknown, malformed or repeated.
         """
-        text = " ".join(text.lower().split()).strip(" ,;")
+        text = cls.normalize(text).lower().strip(" ,;")
         if text in ("", "all") or durations.is_off(text):
             return cls()
         rules: dict[str, str] = {}
@@ -257,6 +266,18 @@ class Retention(msgspec.Struct, frozen=True):
             rules[name] = value
         age = _parse_age(rules.pop("age", "0"))
         return cls(age=age, **{name: _parse_count(name, value) for name, value in rules.items()})
+
+    @staticmethod
+    def normalize(text: str) -> str:
+        """Return the rules on one line, with `last` for `count`, and with the unit of the age."""
+
+        def add_unit(match: re.Match[str]) -> str:
+            try:
+                return f"age={durations.add_unit(match[1], ('mo', 'd'), _USUAL_AGES)}"
+            except AmbiguousValueError as error:
+                raise AmbiguousValueError(f"Cannot read the age. {error}") from error
+
+        return BARE_AGE.sub(add_unit, _COUNT.sub("last=", " ".join(text.split())))
 
     def check_age(self, interval: float) -> None:
         """Raise AmbiguousValueError if `age` would delete backups that another rule keeps.
@@ -319,7 +340,7 @@ def _parse_count(name: str, text: str) -> int:
 def _parse_age(text: str) -> float:
     try:
         # `age=6m` probably means months, and reading it as minutes would delete most backups.
-        return durations.parse_with_unit(text, units=("mo", "d"), months_in="mM")
+        return durations.parse(text, months_in="mM")
     except InvalidValueError as error:
         raise type(error)(f"Cannot read the age. {error}") from error
 

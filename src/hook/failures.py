@@ -6,10 +6,8 @@ import contextlib
 from collections.abc import Generator
 
 import ops
-from msgspec import structs
 
 import errors
-from backup import keeper_files
 from cluster.model.view import Service
 from etcd.server import service
 from hook import unit_status
@@ -36,13 +34,9 @@ def schedule_retry(
     removed, or if etcd is not running, because quorum then does not depend on this member. The
     old members of a takeover depend on it even when the whole application is being removed.
 
-    Unusable options need no retry, and nothing may expire until the operator corrects them.
-
     Raises:
         RemovalBlockedError: the other members could lose quorum if this unit went now.
     """
-    if isinstance(error, SettingsError):
-        _suspend_pruning()
     if isinstance(error, (SettingsError, ForeignEtcdError)):
         return
     with contextlib.suppress(errors.EtcdError):
@@ -59,16 +53,6 @@ def schedule_retry(
     if needed:
         charm.unit.status = ops.BlockedStatus(unit_status.from_error(error).printable)
         raise RemovalBlockedError(str(error)) from error
-
-
-def _suspend_pruning() -> None:
-    """Apply `Settings.prunes` without settings. The next full reconcile ends the suspension."""
-    with contextlib.suppress(OSError, errors.UnreadableError):  # The next hook tries again.
-        if config := keeper_files.read_config():
-            suspended = structs.replace(
-                config, retention="none", archive_retention=0.0, keeps_local_snapshots=True
-            )
-            keeper_files.update(keeper_files.INPUTS, optional_config=suspended)
 
 
 @contextlib.contextmanager

@@ -54,7 +54,8 @@ def amend_status(node: ObservedNode, status: UnitStatus) -> UnitStatus:
     if not (down or disk_full) and any(unit.stale for unit in node.peers.units()):
         return status  # The members are restarting, probably with the higher quota.
     settings = node.settings
-    can_restart = not (down or settings.problem)
+    refused = [each.message for each in settings.list_problems("quota-backend-bytes")]
+    can_restart = not (down or refused)
     parts = [
         messages.describe_full(
             report, node.unit, settings.quota_bytes, settings.maintenance, can_restart=can_restart
@@ -62,6 +63,6 @@ def amend_status(node: ObservedNode, status: UnitStatus) -> UnitStatus:
         *(f"{name} is not responding" for name in down),
         # The operator may have set a higher quota that was rejected. A full disk rejects every
         # change, and is the thing to fix.
-        "" if disk_full else settings.problem,
+        *(() if disk_full else refused),
     ]
     return UnitStatus("database-full", "blocked", "; ".join(filter(None, parts)))

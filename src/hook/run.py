@@ -65,6 +65,8 @@ from machine import juju_exec
 from relations import liveness
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from cluster.model.view import View
     from hook.context.unit import Node, ObservedNode, PreparedNode
     from relations import certificates, cos, db, etcd_client, haproxy
@@ -116,11 +118,11 @@ def run(charm: Charm, node: Node, recover: str | None = None) -> UnitStatus:
         return UnitStatus(plan.state.value, plan.status, plan.message)
     steady = not plan.steps and node.local_state.known_voters() == voters
     clients = serve_clients(charm, node, certs, steady=steady)
-    tools_problem = configure_tools(charm, node)
-    problem = tools_problem or storage_problem or clients.problem
-    if node.runs("describe_standby") and problem is None:
+    found = (*configure_tools(charm, node), storage_problem, clients.problem)
+    problems = unit_status.list_problems(node, [each for each in found if each])
+    if node.runs("describe_standby") and not problems:
         plan = describe_standby(plan)
-    status = report_status(node, plan, certs.status, clients, problem)
+    status = report_status(node, plan, certs.status, clients, problems)
     return describe_pause(node, plan, status) if node.runs("describe_pause") else status
 
 
@@ -271,32 +273,30 @@ def serve_clients(
     return Clients(access.problem, notice, busy, expiries, live, endpoints)
 
 
-def configure_tools(charm: Charm, node: ObservedNode) -> BackupProblem | None:
-    """Configure the keeper, `etcd-admin` and `cos-agent`. Return any problem to report."""
-    problem = None
+def configure_tools(charm: Charm, node: ObservedNode) -> list[BackupProblem]:
+    """Configure the keeper, `etcd-admin` and `cos-agent`. Return the problems to report."""
+    problems: list[BackupProblem] = []
     try:
         backups = charm.build_backups(node)
-        problem = standby_unit.configure(charm.model, node, backups)
+        if problem := standby_unit.configure(charm.model, node, backups):
+            problems.append(problem)
         if node.ready and (node.root.stamp() is not None or node.runs("follow_primary")):
             # An unreachable remote takes a minute to time out.
             with node.peers.tracking_leadership():
                 fencing.write_fence_config(node)
                 backup_manager.record_auth(node)
-                found = backups.configure_keeper()
-            problem = problem or found
+                problems += backups.configure_keeper()
         maintenance.instruct_keeper(node)
         admin_command.ensure(node.charm_dir, AdminConfig.from_node(node, node.members))
-        if node.settings.problem:
-            problem = BackupProblem(node.settings.problem, reason="configuration")
     except OSError as error:
         log.warning("Cannot update the configuration of etcd-keeper and etcd-admin: %s", error)
-        problem = BackupProblem.from_write_error(error)
+        problems.insert(0, BackupProblem.from_write_error(error))
     # Publishing before a cluster exists would raise alerts for units that only wait to start.
     if charm.cos.related and node.runs("publish_monitoring"):
         port = node.settings.metrics_port
         ca = operator_clients.server_ca(node)
         charm.cos.publish(port, ca, served=keeper_files.read_config() is not None)
-    return problem
+    return problems
 
 
 def report_status(
@@ -304,10 +304,10 @@ def report_status(
     plan: Plan,
     certs: CertificateStatus,
     clients: Clients,
-    problem: BackupProblem | None,
+    problems: Sequence[BackupProblem],
 ) -> UnitStatus:
     """Choose the unit's status. If nothing is left to do, let `update-status` end early."""
-    if problem and problem.transient and plan.status == "active":
+    if any(each.transient for each in problems) and plan.status == "active":
         node.schedule_reconcile(unit_context.MAX_RECONCILE_DELAY)
     failure = ""
     if node.peers.is_leader():
@@ -315,6 +315,7 @@ def report_status(
         failure = messages.describe_last_failure(plan.state, withdrawn, node.peers.generation())
     plan = structs.replace(plan, message=join_progress.add_to_message(node, plan.message))
     found = [
+        *(Advisory(Topic.PROBLEM, each.message) for each in problems),
         *plan.advisories,
         *clients.expiries,
         Advisory(Topic.CLIENT_CHANGE, clients.notice),
@@ -323,7 +324,7 @@ def report_status(
         *advisories.check_unit(node, clients.endpoints),
         *(advisories.check_healthy_unit(node) if plan.state is State.HEALTHY else ()),
     ]
-    status = unit_status.choose_status(plan, certs, problem)
+    status = unit_status.choose_status(plan, certs, problems, node.unit)
     busy = certs.message or plan.steps or plan.timers or failure or clients.busy
     busy = busy or node.peers.rotations()  # No event announces a rotation's deadlines.
     if status.status == "active" and not busy and node.runs("record_idle"):

@@ -11,18 +11,21 @@ import errors
 from backup import keeper_files
 from cluster.model import advisory
 from cluster.model.advisory import Advisory
+from cluster.model.mode import Stage
+from hook.backups.manager import BackupProblem
 from hook.context.settings import SettingsError
 from hook.lifecycle.machine_owner import ForeignEtcdError
 from machine import codec, files, state_file, untrusted
 from machine.state_file import StateFile
 from relations.peer.schema import PeerError
+from values import juju_run
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Iterable, Sequence
 
     from cluster.plan import Plan
-    from hook.backups.manager import BackupProblem
     from hook.certificates.manager import CertificateStatus
+    from hook.context.unit import Node
 
 ERROR_REASONS: dict[type[Exception], str] = {
     ForeignEtcdError: "machine",
@@ -86,8 +89,22 @@ def from_error(error: Exception) -> UnitStatus:
     return UnitStatus(reason, "blocked", str(error))
 
 
+def list_problems(node: Node, others: Sequence[BackupProblem]) -> list[BackupProblem]:
+    """Return the problems with the options, and then the `others`."""
+    found: list[BackupProblem] = []
+    remaining = list(others)
+    for each in node.settings.problems:
+        # The code that tried to use the remote knows best what happens to the backups meanwhile.
+        same = [other for other in remaining if other.message.startswith(f"{each.cause}. ")]
+        remaining = [other for other in remaining if each.cause not in other.message]
+        delays = "take-over" in each.names and node.mode.stage is Stage.BEFORE_TAKEOVER
+        message = same[0].message if same else each.message
+        found.append(BackupProblem(message, reason="configuration", delays_start=delays))
+    return sorted((*found, *remaining), key=lambda each: not each.delays_start)
+
+
 def choose_status(
-    plan: Plan, trusted: CertificateStatus, problem: BackupProblem | None
+    plan: Plan, trusted: CertificateStatus, problems: Sequence[BackupProblem], unit: str
 ) -> UnitStatus:
     """Return the status of a completed hook, without its advisories.
 
@@ -98,8 +115,9 @@ def choose_status(
         return UnitStatus(
             "certificates", "blocked" if trusted.blocked else "waiting", trusted.message
         )
-    if problem and plan.status == "active":
-        return UnitStatus(
-            problem.reason, "waiting" if problem.waiting else "blocked", problem.message
-        )
+    if problems and (plan.status == "active" or problems[0].delays_start):
+        first, *others = problems
+        more = f"; for {len(others)} more, run {juju_run.quoted(unit, 'health')}" if others else ""
+        status = "waiting" if all(each.waiting for each in problems) else "blocked"
+        return UnitStatus(first.reason, status, first.message + more)
     return UnitStatus(plan.state.value, plan.status, plan.message)

@@ -28,32 +28,23 @@ ALIASES = {
 """The classic name of each option that has one."""
 
 
-def translate(raw: Raw, declared: Iterable[Option]) -> Raw:
-    """Return the options with each classic value moved to this charm's name for it.
+def translate(raw: Raw, option: Option) -> Raw:
+    """Return the options with an option's classic value, if any, under this charm's name for it.
 
     Raises:
-        InvalidValueError: a classic value is invalid, or the two names have different values.
+        InvalidValueError: the classic value is invalid, or the two names have different values.
     """
-    Option(CHANNEL, "auto", str).read(raw)  # Any text within the limit is valid.
-    result = drop_classic_names(raw)
-    for option in declared:
-        if (value := _read_alias(raw, option)) is None:
-            continue
-        alias = ALIASES[option.name]
-        own = raw.get(option.name, option.default)
-        structs.replace(option, name=alias).check(value, option.parse)
-        if own not in (option.default, value):
-            raise InvalidValueError(
-                f"{alias}={value} conflicts with {option.name}={own}. They are two names for one "
-                "setting, so reset one of them"
-            )
-        result[option.name] = value
-    return result
-
-
-def drop_classic_names(raw: Raw) -> dict[str, Value]:
-    """Return the options without the classic ones."""
-    return {key: value for key, value in raw.items() if key not in (CHANNEL, *ALIASES.values())}
+    if (value := _read_alias(raw, option)) is None:
+        return raw
+    alias = ALIASES[option.name]
+    own = raw.get(option.name, option.default)
+    structs.replace(option, name=alias).check(value, option.parse)
+    if own not in (option.default, value):
+        raise InvalidValueError(
+            f"{alias}={value} conflicts with {option.name}={own}. They are two names for one "
+            "setting, so reset one of them"
+        )
+    return {**raw, option.name: value}
 
 
 def list_names_in_use(raw: Raw, option: Option) -> list[str]:

@@ -28,6 +28,8 @@ _UNITS = {
     for name in names.split()
 }
 _UNIT_NAMES = {"s": "seconds", "min": "minutes", "h": "hours", "d": "days", "mo": "months"}
+_USUAL_COUNTS = {"min": (1440, 1440), "h": (168, 24), "mo": (36, 12)}
+"""The largest usual count of a unit, and the multiple in which people write a larger count."""
 _PERIODS = {
     "minutely": MINUTE,
     "hourly": HOUR,
@@ -71,22 +73,33 @@ def parse(text: str, *, bare_unit: int | None = None, months_in: str = "M") -> f
     return float(min(sum(_term_seconds(*term) for term in terms), MAX_SECONDS))
 
 
-def parse_with_unit(
-    text: str, *, units: Sequence[str], least: float = 1, months_in: str = "M"
-) -> float:
-    """Return a duration as `parse` does, but answer a bare number with its possible meanings.
+def add_unit(text: str, units: Sequence[str], usual: tuple[float, float]) -> str:
+    """Return a bare number with its only plausible unit, and any other text as it is.
 
     Args:
-        text: the duration. Only 0 needs no unit.
-        units: the units that a bare number may stand for, from the longest to the shortest.
-        least: the shortest duration, in seconds, that is worth suggesting.
-        months_in: see `parse`.
+        text: a duration. 0 needs no unit.
+        units: the units that the number may stand for, from the longest to the shortest. Only the
+            shortest is ever assumed.
+        usual: the shortest and the longest duration that is plausible for the option, in seconds.
+
+    Raises:
+        AmbiguousValueError: another unit is plausible. The message offers each reading.
     """
-    if number := whole_number(text):
-        likely = [unit for unit in units if least <= number * _UNITS[unit] <= YEAR]
-        spellings = (f"{number}{unit} for {_UNIT_NAMES[unit]}" for unit in likely or units[-1:])
-        raise AmbiguousValueError(f"It needs a unit. Write {', or '.join(spellings)}")
-    return parse(text, months_in=months_in)
+    if not (number := whole_number(text)):
+        return text
+    plausible = [unit for unit in units if _is_plausible(number, unit, usual)]
+    is_hours_in_seconds = units[-1] == "s" and number % HOUR == 0
+    if is_hours_in_seconds or plausible == [units[-1]]:
+        return f"{number}{units[-1]}"
+    offered = plausible if len(plausible) > 1 else [*plausible, units[-1]]
+    spellings = (f"{number}{unit} for {_UNIT_NAMES[unit]}" for unit in offered)
+    raise AmbiguousValueError(f"It needs a unit. Write {', or '.join(spellings)}")
+
+
+def _is_plausible(number: int, unit: str, usual: tuple[float, float]) -> bool:
+    largest, multiple = _USUAL_COUNTS.get(unit, (0, 1))
+    is_usual_count = number <= largest or number % multiple == 0
+    return is_usual_count and usual[0] <= number * _UNITS[unit] <= usual[1]
 
 
 def whole_number(text: str) -> int | None:

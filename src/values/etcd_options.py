@@ -22,6 +22,7 @@ from values.options import Raw
 
 MAX_REVISIONS = 2**63 - 1
 MAX_HISTORY_SECONDS = (2**63 - 1) // 10**9  # etcd counts nanoseconds in 64 bits
+_MOST_BARE_HOURS = 999  # A larger number may be a count of revisions.
 WATCH_PROGRESS_LIMITS = (1, 3600)  # seconds
 LOG_LEVELS = {"debug": (), "info": (), "warn": ("warning",)}
 """There is no level above `warn`: a removed member and diverged data are logged as warnings."""
@@ -39,27 +40,22 @@ def history_seconds(text: str) -> float:
     return durations.parse(text, bare_unit=durations.HOUR)
 
 
-def check_history_unit(raw: Raw) -> None:
-    """Raise AmbiguousValueError if a periodic `auto-compaction-retention` is a bare number.
-
-    The option's parser cannot do this. Recorded options keep the spelling that etcd was started
-    with, so that adding the unit restarts nothing.
-    """
-    (mode, retention) = (OPTIONS["auto_compaction_mode"], OPTIONS["auto_compaction_retention"])
-
-    def check(text: str) -> None:
-        if (number := durations.whole_number(text)) and mode.text(raw).lower() == "periodic":
-            raise AmbiguousValueError(
-                f"It needs a unit. Write {number}h for hours, or set {mode.name}=revision for "
-                "revisions"
-            )
-
-    retention.check(retention.text(raw), check)
+def _check_bare_hours(text: str) -> None:
+    """Raise AmbiguousValueError if a periodic retention is too large a number to be hours."""
+    number = durations.whole_number(text) or 0
+    if number > _MOST_BARE_HOURS:
+        seconds = f", {number}s for seconds" if number % durations.HOUR == 0 else ""
+        raise AmbiguousValueError(
+            f"It needs a unit. Write {number}h for hours{seconds}, or set "
+            "auto-compaction-mode=revision for revisions"
+        )
 
 
 def _normalize_retention(text: str, raw: Raw) -> str:
     if durations.is_off(text):
         return "0"
+    if "auto-compaction-mode" not in raw:
+        return text  # The mode is refused, so this value cannot be judged.
     if raw["auto-compaction-mode"] == "revision":
         revisions = durations.whole_number(text)
         if revisions is None or revisions > MAX_REVISIONS:
@@ -67,6 +63,7 @@ def _normalize_retention(text: str, raw: Raw) -> str:
                 "With auto-compaction-mode=revision, use a number of revisions"
             )
         return text if _ETCD_DURATION.fullmatch(text) else str(revisions)
+    _check_bare_hours(text)
     seconds = history_seconds(text)
     if seconds > MAX_HISTORY_SECONDS:
         hours = MAX_HISTORY_SECONDS // durations.HOUR
@@ -75,6 +72,7 @@ def _normalize_retention(text: str, raw: Raw) -> str:
 
 
 def _normalize_watch_progress(text: str, _: Raw) -> str:
+    text = durations.add_unit(text, ("min", "s"), WATCH_PROGRESS_LIMITS)
     seconds = durations.parse(text)
     (low, high) = WATCH_PROGRESS_LIMITS
     if not low <= seconds <= high:
@@ -128,7 +126,7 @@ class EtcdOptions(msgspec.Struct, frozen=True, kw_only=True):
     )
     lease_checkpoints: bool = options.plain("lease-checkpoints", False)
     extra: tuple[tuple[str, str], ...] = options.text(
-        "extra-settings", "", extra_settings.parse, _normalize_extra, max_length=lengths.LIST
+        "extra-settings", "", extra_settings.from_text, _normalize_extra, max_length=lengths.LIST
     )
 
     def added_values(self) -> dict[str, Any]:

@@ -136,8 +136,14 @@ def parse(text: str, charm_options: Collection[str] = ()) -> ExtraSettings:
 
 
 def to_text(settings: ExtraSettings) -> str:
-    """Return the canonical spelling, which `parse` reads back."""
+    """Return the canonical spelling, which `parse` and `from_text` read back."""
     return " ".join(f"{name}={shlex.quote(value)}" for name, value in settings)
+
+
+def from_text(text: str) -> ExtraSettings:
+    """Return the settings in a result of `to_text`, even if `parse` has since become stricter."""
+    words = (word.partition("=") for word in shlex.split(text))
+    return tuple((name, value) for name, _, value in words)
 
 
 def gate_names(value: str) -> list[str]:

@@ -24,8 +24,10 @@ class Option(msgspec.Struct, frozen=True):
 
     Attributes:
         default: its default, or None if it is unset by default.
-        parse: turns the option's value into the field's value, or raises InvalidValueError.
-        normalize: validates a text, given the other options, and returns its canonical spelling.
+        parse: turns a value in canonical spelling into the field's value, or raises
+            InvalidValueError. Such values are stored, so their meaning must never change.
+        normalize: validates what the operator typed, given the options that were accepted so far,
+            and returns its canonical spelling. A later release may make this stricter.
         limits: the lowest and highest value of an integer.
         fallback: the text to use if the option is empty.
         max_length: the most characters in a text.
@@ -43,21 +45,27 @@ class Option(msgspec.Struct, frozen=True):
         """Return the option's value as a text without surrounding space."""
         return str(raw.get(self.name, self.default)).strip() or self.fallback
 
-    def read(self, raw: Raw) -> Any:
-        """Return the field's value. Raise an InvalidValueError that names the option."""
-        value = raw.get(self.name, self.default)
-        if value is None:
-            return None
-        is_trimmed = isinstance(self.default, str) and self.parse is not _unchanged
-        return self.check(self.text(raw) if is_trimmed else value, self.parse)
+    def accept(self, raw: Raw) -> Value | None:
+        """Return the canonical spelling of the operator's value.
 
-    def accepts(self, raw: Raw) -> bool:
-        """Return whether `read` would succeed."""
-        try:
-            self.read(raw)
-        except InvalidValueError:
-            return False
-        return True
+        Raises:
+            InvalidValueError: the value is refused. The message names the option.
+        """
+        value = raw.get(self.name, self.default)
+        if isinstance(self.default, str) and self.parse is not _unchanged:
+            value = self.text(raw)
+        if normalize := self.normalize:
+            value = self.check(value, lambda text: normalize(text, raw))
+        if value is not None:
+            self.check(value, self.parse)
+        return value
+
+    def read(self, accepted: Raw) -> Any:
+        """Return the field's value, from options in canonical spelling."""
+        value = accepted.get(self.name, self.default)
+        if isinstance(value, str) and self.parse is not _unchanged:
+            value = self.text(accepted)
+        return None if value is None else self.parse(value)
 
     def check[T](self, value: Any, parser: Callable[[Any], T]) -> T:
         """Return `parser(value)`, and add the option's name and value to an InvalidValueError.
@@ -73,6 +81,25 @@ class Option(msgspec.Struct, frozen=True):
         except InvalidValueError as error:
             shown = quote(value) if isinstance(value, str) else value
             raise type(error)(f"Invalid {self.name}={shown}. {error}") from error
+
+
+class Group(msgspec.Struct, frozen=True):
+    """Options that make sense only together. If one is refused, all keep their earlier values.
+
+    Attributes:
+        check: raises InvalidValueError if valid values cannot be combined. It gets the accepted
+            options, and the options as the operator gave them.
+        safe: what applies in place of a default that could do harm, if the group has no earlier
+            values. An ambiguous value gets the default, because the feature is clearly wanted.
+        meanwhile: what happens while the group is refused. `{values}` says which values apply.
+        waits: the work that waits if the group has no earlier values, and no value is harmless.
+    """
+
+    names: tuple[str, ...]
+    check: Callable[[Raw, Raw], None] | None = None
+    safe: Raw = msgspec.field(default_factory=dict[str, Value])
+    meanwhile: str = "{values}"
+    waits: str = ""
 
 
 def plain[T](name: str, default: T) -> T:

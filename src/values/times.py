@@ -10,9 +10,10 @@ import datetime
 import re
 import zoneinfo
 
-from values import durations
+from values import durations, lengths
 from values.invalid import AmbiguousValueError, InvalidValueError
 
+_LONGEST_ZONE = 64
 _LONGEST = 200  # characters
 _EXAMPLES = "Use a time such as 2026-12-18T19:00:00Z, '2026-12-18 20:00 +01:00' or '10 min ago'"
 _NO_ZONE = "It has no time zone. Add UTC or an offset such as +01:00"
@@ -107,6 +108,7 @@ def parse(text: str, now: float) -> float:
 
 def parse_zone(name: str) -> datetime.tzinfo:
     """Return the time zone with a name such as `Europe/Paris`, in any letter case."""
+    lengths.check(name, _LONGEST_ZONE)  # `zoneinfo` recurses for each part of a name.
     try:
         return zoneinfo.ZoneInfo(name)
     except (LookupError, OSError, ValueError) as error:

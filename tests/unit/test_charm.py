@@ -11,7 +11,6 @@ import types
 import charm_context
 import ops
 import pytest
-import status_reasons
 from charm_context import state
 from ops import testing
 
@@ -25,6 +24,7 @@ from etcd.datadir.stamp import Stamp
 from etcd.release import install
 from etcd.server import service
 from hook import run as hook_run
+from hook import unit_status
 from hook.certificates import db_clients
 from hook.certificates.manager import CertificateStatus, Keyring
 from hook.context import local_state
@@ -297,12 +297,10 @@ def test_corrupt_peer_databag_does_not_block(context: testing.Context):
     assert isinstance(after.unit_status, testing.WaitingStatus)
 
 
-def test_conflicting_timing_options_block_unit(context: testing.Context):
+def test_refused_option_is_listed_while_another_status_shows(context: testing.Context):
     after = run(context, state(config={"election-timeout": 100}))
-    assert isinstance(after.unit_status, testing.BlockedStatus)
-    assert "election-timeout=100" in after.unit_status.message
-    assert keeper_files.REASON.read() == "configuration"
-    assert keeper_files.REASON.read() in status_reasons.REASONS
+    assert after.unit_status == testing.WaitingStatus("no certificates")
+    assert "election-timeout=100" in unit_status.FILE.read().advisories[0].message
 
 
 def test_missing_certificates_set_waiting_status(context: testing.Context):

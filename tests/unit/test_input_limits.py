@@ -16,9 +16,10 @@ from backup.remote import selection
 from backup.remote.selection import RemoteState
 from commands import etcd_admin
 from commands.framework import parameters, registry
-from hook.context.settings import Settings, SettingsError
+from hook.context.settings import SettingsError
 from machine.untrusted import InputError
 from relations import certificates, etcd_client_schema, haproxy, s3
+from support import strict_options
 from tls.certificate import CertificateError
 
 OPTIONS = yaml.safe_load((pathlib.Path(__file__).parents[2] / "config.yaml").read_text())
@@ -35,7 +36,7 @@ BUCKET = {"access-key": "a", "secret-key": "b", "bucket": "backups"}
 
 def describe_refusal(name: str, text: str) -> str:
     try:
-        Settings.parse({name: text})
+        strict_options.parse({name: text})
     except SettingsError as error:
         return str(error)
     return ""

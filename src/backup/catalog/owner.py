@@ -23,6 +23,10 @@ _HEARTBEAT_NAME = re.compile(r"heartbeat-([0-9]{1,10})-([0-9]{1,6})")
 _DELETIONS_KIND = "deletions"  # the document kind in the signature
 _MAX_DELETIONS = 200
 FOLDER_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*(/[A-Za-z0-9][A-Za-z0-9._-]*)*")
+FOLDER_NAME_RULE = (
+    "Use letters, digits, '.', '_' and '-', with '/' between names, and start each name with a "
+    "letter or digit"
+)
 
 
 class RetentionOptions(msgspec.Struct, frozen=True):

@@ -50,10 +50,8 @@ def folder(
     """
     if cluster_name:
         if not catalog_owner.FOLDER_NAME.fullmatch(cluster_name):
-            raise ValueError(
-                f"cluster-name {quote(cluster_name)} is invalid. Use letters, digits, '.', '_' "
-                "and '-', with '/' between names, and start each name with a letter or digit"
-            )
+            rule = catalog_owner.FOLDER_NAME_RULE
+            raise ValueError(f"cluster-name {quote(cluster_name)} is invalid. {rule}")
         return cluster_name
     return f"{model}-{model_uuid[:8]}/{application}"
 

@@ -37,6 +37,7 @@ class Choice(msgspec.Struct, frozen=True):
 
 
 OFF = Choice(RemoteState.OFF)
+NOT_COPIED = "Backups are not copied: "
 
 
 def choose(
@@ -142,7 +143,7 @@ def choose_copy(first: Choice, second: Choice) -> Choice:
         return second
     unread = second.state is RemoteState.UNREADABLE and first.state is not RemoteState.OFF
     state = RemoteState.UNREADABLE if unread else RemoteState.INVALID
-    return Choice(state, message=f"Backups are not copied: {sentence}")
+    return Choice(state, message=f"{NOT_COPIED}{sentence}")
 
 
 def _select(related: Choice, path: str, config: str | None, environment: str, ca: str) -> Choice:

@@ -49,6 +49,8 @@ _ADDRESS_OPTIONS = (
 _ADDRESS_NAME = re.compile(
     r".*end_?point.*|host_base|(.*_)?(host|hostname|url|uri|server|address)"
 )
+_READ_OPTIONS = re.compile(r"sse_c|version")
+"""Options that decide which objects can be read: those of a customer's key, and of versions."""
 _ENDPOINT_VARIABLES = ("AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3", "AWS_S3_ENDPOINT")
 _BUCKET_HOST = re.compile(r"[^.]+\.s3[.-]([a-z0-9-]+\.)?amazonaws\.com")
 _SIMILAR = 0.85  # `sts_endpoint`, a real option, is 0.8 like `endpoint`
@@ -56,19 +58,21 @@ _SIMILAR = 0.85  # `sts_endpoint`, a real option, is 0.8 like `endpoint`
 
 def correct(options: Sequence[ConfigLine]) -> list[ConfigLine]:
     """Return the options without stray quotes and comments, and under rclone's names."""
-    cleaned = [_correct(option, is_s3=False) for option in options]
+    cleaned = [_correct(option, "") for option in options]
     sections = config_text.group(cleaned)
-    return [
-        _correct(option, is_s3=sections[option.section].get("type") == "s3") for option in cleaned
-    ]
+    return [_correct(option, sections[option.section].get("type", "")) for option in cleaned]
 
 
-def _correct(option: ConfigLine, *, is_s3: bool) -> ConfigLine:
+def _correct(option: ConfigLine, remote_type: str) -> ConfigLine:
     name = option.name.removeprefix("export ").strip()
-    if name.lower() in _REQUIRED:
-        name = name.lower()
-    if is_s3:
-        name = _S3_NAMES.get(name.lower().replace("-", "_"), name)
+    usual = name.lower().replace("-", "_")
+    is_harmless = remote_type in _CLOUDS and not (
+        _is_address(usual) or _READ_OPTIONS.search(usual)
+    )
+    if usual in _REQUIRED or is_harmless:
+        name = usual
+    if remote_type == "s3":
+        name = _S3_NAMES.get(usual, name)
     value = option.value
     if not option.literal:
         if name in _UNQUOTED and (quoted := _QUOTED.fullmatch(value)):
@@ -119,10 +123,9 @@ def _find_used(sections: Sections, path: str) -> list[str]:
 
 def _name_problem(option: ConfigLine, values: Mapping[str, str]) -> str:
     name = option.name.lower().replace("-", "_")
-    is_address = _ADDRESS_NAME.fullmatch(name) or _is_similar(name, "endpoint")
     if (
         values.get("type") in _CLOUDS
-        and is_address
+        and _is_address(name)
         and option.name not in _ADDRESS_OPTIONS
         and option.value.lower() not in ("true", "false")
         and option.value != values.get("endpoint")
@@ -185,6 +188,10 @@ def _section_problem(values: Mapping[str, str], variables: Mapping[str, str]) ->
     if len(missing) == 1 and not cloud_roles.has_env_auth(values):
         return f"has no {missing[0]}. Give both access_key_id and secret_access_key"
     return ""
+
+
+def _is_address(name: str) -> bool:
+    return bool(_ADDRESS_NAME.fullmatch(name)) or _is_similar(name, "endpoint")
 
 
 def _is_similar(name: str, known: str) -> bool:

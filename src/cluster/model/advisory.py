@@ -20,6 +20,7 @@ class Topic(enum.Enum):
     A topic with a deadline comes before any that can last for months, which would hide it.
     """
 
+    PROBLEM = "problem"  # It blocks the unit. The status has the first, and counts the others.
     HOST_FAULT = "host-fault"
     LOW_SPACE = "low-space"
     VANISHED_BACKUPS = "vanished-backups"

@@ -179,6 +179,7 @@ class Unit(msgspec.Struct, frozen=True):
             without data does not join until it has cleared this flag in its databag.
         options: fingerprint of the options that its etcd was last started with.
         rejected_options: options that etcd rejected on that unit.
+        rejected_names: the options at fault, or () if any changed option may be.
         cut_off: its etcd cannot dial a member that other members can reach.
         release: the release that its data was started or prepared with, "" if it has no data.
         staged: the release that is attached but not yet running there, "" for none.
@@ -228,6 +229,7 @@ class Unit(msgspec.Struct, frozen=True):
     no_quorum: bool = False
     options: str = ""
     rejected_options: Failure | None = None
+    rejected_names: tuple[str, ...] = ()
     cut_off: bool = False
     release: str = ""
     staged: str = ""

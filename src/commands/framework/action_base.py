@@ -9,10 +9,8 @@ import msgspec
 from msgspec import structs
 
 import errors
-from backup import keeper_files
 from cluster.model.mode import Mode
 from commands.framework import parameters
-from hook.context.settings import SettingsError
 from hook.context.unit import Node
 from hook.lifecycle.admin_command import AdminConfig
 from hook.run import Charm
@@ -87,7 +85,7 @@ class ActionHost(msgspec.Struct, dict=True):
 
     @functools.cached_property
     def node(self) -> Node:
-        """This unit's context. It is built on first use, which fails if an option is invalid."""
+        """This unit's context. It is built on first use."""
         return self.charm.build_node()
 
     @property
@@ -99,10 +97,7 @@ class ActionHost(msgspec.Struct, dict=True):
     @property
     def mode(self) -> Mode:
         """See `Host`."""
-        try:
-            return self.node.mode
-        except SettingsError:  # `health` on a standby needs no valid options.
-            return keeper_files.INPUTS.read().mode
+        return self.node.mode
 
     @property
     def application(self) -> str:

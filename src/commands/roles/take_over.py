@@ -21,6 +21,7 @@ from etcd.client.api import Client
 from hook import run
 from hook.certificates.old_ca import forget as forget_old_cas
 from hook.context import config_rollout
+from hook.context.settings import ETCD
 from hook.context.unit import Node
 from hook.reconcile import fast_path, takeover
 from values import juju_run
@@ -32,6 +33,9 @@ _REMOVE_CLASSIC_UNITS = (
     "client uses them, remove that charm's units one at a time. Each removes its own member, and "
     "its hook would fail if that member were already gone"
 )
+
+_NEEDED_OPTIONS = (*ETCD, "take-over", "certificate-extra-sans", "client-address")
+"""The options that decide how the new members join, and how the old clients reach them."""
 
 
 @registry.action("take-over")
@@ -48,8 +52,8 @@ def _take_over(host: ActionHost, confirm: bool, target: str) -> dict[str, Any]:
         checks.append(
             Precondition("units", False, "; ".join(f"{k}: {v}" for k, v in others.items()))
         )
-    if node.settings.problem:
-        checks.append(Precondition("options", False, node.settings.problem))
+    if problems := node.settings.list_problems(*_NEEDED_OPTIONS):
+        checks.append(Precondition("options", False, "; ".join(p.message for p in problems)))
     failed = [check.message for check in checks if not check.ok]
     results: dict[str, Any] = _describe_old_cluster(old) if old else {}
     results["checks"] = {c.name: f"{'ok' if c.ok else 'FAILED'}: {c.message}" for c in checks}
@@ -70,7 +74,7 @@ def _take_over(host: ActionHost, confirm: bool, target: str) -> dict[str, Any]:
         saved = snapshot.save_snapshot(lambda: Client(order, node.admin_tls()), node.root, target)
     node.peers.set_old_cas(old_ca.client_ca, old_ca.peer_ca)
     # With these to fall back on, an invalid option cannot keep a member from leaving.
-    config_rollout.record_agreed(node)
+    config_rollout.record_in_force(node, etcd_runs_them=True)
     record = Takeover(TakeoverPhase.JOINING, old.cluster_id, versions.dotted(old.minors[0]), ())
     _commit(node, rules.started(view, rules.with_old_members(record, old.members)))
     return results | {

@@ -21,12 +21,14 @@ from backup.continuity.missing import FolderMemory
 from backup.local.catalog import LocalCatalog
 from backup.remote import encryption, rclone, selection
 from backup.remote.error_map import RemoteError
+from backup.remote.selection import Choice
 from cluster.analysis import revision_bump
 from cluster.model.generation import RemoteBackup, Source
 from cluster.model.mode import Role
 from cluster.modes import table
 from hook.backups import related_remote
 from hook.certificates import operator_clients
+from hook.context.settings import REMOTE
 from keeper import reporting, systemd_unit
 from machine import processes
 from relations import option_secrets
@@ -39,7 +41,6 @@ if TYPE_CHECKING:
 
     from backup.admin.operations import Operations
     from backup.catalog.signing import Keys
-    from backup.remote.selection import Choice
     from backup.remote.settings import RemoteSettings
     from hook.context.unit import Node, ObservedNode
 
@@ -63,12 +64,14 @@ class BackupProblem(msgspec.Struct, frozen=True):
         waiting: another application has yet to respond, so the operator has nothing to fix.
         transient: the problem can clear at any time, without a Juju event.
         reason: the public reason key.
+        delays_start: the problem is why the unit has no cluster yet.
     """
 
     message: str
     waiting: bool = False
     transient: bool = False
     reason: str = "backups"
+    delays_start: bool = False
 
     @classmethod
     def from_write_error(cls, error: OSError) -> BackupProblem:
@@ -97,9 +100,12 @@ def record_auth(node: ObservedNode) -> None:
 class Backups:
     """The application's backups, as seen from this unit.
 
+    A remote, its credentials, its passphrases and the folder form one group of options. While any
+    of them is refused, all stay as the keeper last used them.
+
     Args:
-        chosen: the primary remote.
-        folder: the application's folder on the remote.
+        chosen: the primary remote, as the operator has configured it.
+        folder: the application's folder on that remote.
         copy: the secondary remote, if there is one.
     """
 
@@ -107,7 +113,7 @@ class Backups:
         self.node = node
         self._chosen = chosen
         self._copy = copy or selection.OFF
-        self.folder = folder
+        self._folder = folder
 
     @classmethod
     def from_charm(cls, charm: ops.CharmBase, node: Node, related: Choice) -> Backups:
@@ -123,12 +129,15 @@ class Backups:
         secret = option_secrets.read(model, charm.config, encryption.OPTION)
         stored = keeper_files.SECRETS.read().remote if secret else None
         chosen, second = selection.encrypt((chosen, second), secret, stored)
+        refused = settings.list_problems(*REMOTE.names)
+        if refused and (chosen != selection.OFF or charm.config.get("backup-remote")):
+            chosen = Choice(selection.RemoteState.INVALID, message=refused[0].cause)
         copy = selection.choose_copy(chosen, second)
         folder = repository.folder(model.name, model.uuid, charm.app.name, settings.cluster_name)
         return cls(node, chosen, folder, copy)
 
-    def configure_keeper(self) -> BackupProblem | None:
-        """Write the keeper's configuration, and return any problem with the backups.
+    def configure_keeper(self) -> list[BackupProblem]:
+        """Write the keeper's configuration, and return every problem with the backups.
 
         A new remote must pass a write, read and delete test before it is used, and its passphrases
         must fit the folder. The keeper continues with the previous remote until then, and while
@@ -139,28 +148,80 @@ class Backups:
         scrapers = b"".join(operator_clients.scraper_certificates(self.node).values())
         keeper_files.update(keeper_files.INPUTS, scrapers=scrapers.decode())
         settings, problem = self._choose_keeper_remote()
+        is_previous = problem is not None and settings is not None
+        folder = self._read_previous_folder() if is_previous else self._folder
         if settings:
-            self._share_folder_memory(settings)
+            self._share_folder_memory(settings, folder)
         self._track_related_remote(settings)
-        unread = self._copy.state is selection.RemoteState.UNREADABLE
-        copy = keeper_files.SECRETS.read().copy if unread else self._copy.settings
         systemd_unit.ensure(
             self.node.charm_dir,
-            self._keeper_config(),
+            structs.replace(self._keeper_config(), folder=folder),
             settings,
-            self._chosen.settings,
+            self._settings if self.folder == folder else settings,
             self.keys,
-            selection.match_encryption(settings, copy),
+            selection.match_encryption(settings, self._copy_settings),
         )
-        if problem:
-            return problem
-        if message := reporting.backup_problem(time.time()) or self._copy.message:
-            return BackupProblem(message, transient=unread)
-        return (
-            BackupProblem(message, reason="keeper")
-            if (message := reporting.task_problem())
-            else None
+        failure = reporting.backup_problem(time.time())
+        if problem and settings and settings != self._chosen.settings:
+            outcome = self._describe_previous(settings, is_failing=bool(failure))
+            problem = structs.replace(problem, message=f"{problem.message}. {outcome}")
+        copy_message = self._copy.message
+        if copy_message and self._copy_settings:
+            cause = copy_message.removeprefix(selection.NOT_COPIED)
+            copy_message = f"Copies still go to the previous remote: {cause}"
+        found = (
+            problem,
+            BackupProblem(failure),
+            BackupProblem(
+                copy_message, transient=self._copy.state is selection.RemoteState.UNREADABLE
+            ),
+            BackupProblem(reporting.task_problem(), reason="keeper"),
         )
+        return [each for each in found if each and each.message]
+
+    def _describe_previous(self, previous: RemoteSettings, *, is_failing: bool) -> str:
+        if is_failing:
+            return "The previous remote fails too"
+        lacks_encryption = self.node.options.get(encryption.OPTION) and not previous.is_encrypted
+        how = ", in clear text" if lacks_encryption else ""
+        return f"Backups still go to the previous remote{how}"
+
+    @property
+    def _previous(self) -> RemoteSettings | None:
+        """The keeper's remote, if commands must use it in place of the configured one.
+
+        Commands use a new remote that failed its test only if they can read backups there, as with
+        a key that allows only a restore.
+        """
+        settings = self._chosen.settings
+        is_usable = settings and self._name(settings) != keeper_files.INPUTS.read().useless_remote
+        return None if self.is_off or is_usable else keeper_files.SECRETS.read().remote
+
+    def _name(self, settings: RemoteSettings) -> str:
+        return f"{settings.fingerprint} {self._folder}"
+
+    @property
+    def _settings(self) -> RemoteSettings | None:
+        """The primary remote for commands."""
+        return self._previous or self._chosen.settings
+
+    @property
+    def folder(self) -> str:
+        """The application's folder on the remote that commands use."""
+        return self._read_previous_folder() if self._previous else self._folder
+
+    def _read_previous_folder(self) -> str:
+        config = keeper_files.read_config()
+        return config.folder if config else self._folder
+
+    @property
+    def _copy_settings(self) -> RemoteSettings | None:
+        """The secondary remote in force: the previous one, while the configured one is refused."""
+        if self._copy.settings or self._copy == selection.OFF:
+            return self._copy.settings
+        copy, primary = keeper_files.SECRETS.read().copy, self._settings
+        is_distinct = copy and primary and copy.path != primary.path
+        return selection.match_encryption(primary, copy) if is_distinct else None
 
     def _track_related_remote(self, settings: RemoteSettings | None) -> None:
         """Remember the keeper's remote, `settings`, if it is the relation's."""
@@ -171,10 +232,10 @@ class Backups:
         elif settings == self._chosen.settings:
             related_remote.FILE.write(related_remote.Target(settings, self.archives))
 
-    def _share_folder_memory(self, settings: RemoteSettings) -> None:
+    def _share_folder_memory(self, settings: RemoteSettings, folder: str) -> None:
         """Let a new unit know that the folder has backups, in case it lacks the share's mount."""
         peers = self.node.peers
-        memory = FolderMemory(keeper_files.FOLDERS, settings, self.folder)
+        memory = FolderMemory(keeper_files.FOLDERS, settings, folder)
         if peers.state().get(FOLDER_KEY) == memory.name:
             memory.expect()
         elif memory.is_expected and peers.is_leader():
@@ -188,34 +249,30 @@ class Backups:
             return None, None
         before = keeper_files.SECRETS.read().remote
         if settings is None:
-            sentence = self._chosen.message
-            if before and state is selection.RemoteState.INVALID:
-                sentence += ". Backups still go to the previous remote"
-            waiting = selection.RemoteState.WAITING
-            unread = selection.RemoteState.UNREADABLE
             return before, BackupProblem(
-                sentence, waiting=state is waiting, transient=state is unread
+                self._chosen.message,
+                waiting=state is selection.RemoteState.WAITING,
+                transient=state is selection.RemoteState.UNREADABLE,
             )
+        remote = rclone.Remote(settings)
+        catalog = Catalog(remote, self._folder)
         try:
             checked = keeper_files.INPUTS.read().checked_remote
-            if checked != settings.fingerprint and not self.only_reads():
-                remote = rclone.Remote(settings)
-                known = before.passphrases.keys if before else []
-                Catalog(remote, self.folder).check_passphrases(known)
+            if checked != settings.fingerprint and not self._only_reads(catalog):
+                catalog.check_passphrases(before.passphrases.keys if before else [])
                 remote.check()
                 keeper_files.update(keeper_files.INPUTS, checked_remote=settings.fingerprint)
         except RemoteError as error:
-            if before is None or before == settings:
-                return before, BackupProblem(
-                    f"Backups are not running: {error}", transient=error.transient
-                )
-            sentence = (
-                f"Backups still go to the previous remote, because the new one failed: {error}"
-            )
-            return before, BackupProblem(sentence, transient=error.transient)
+            is_new = before not in (None, settings)
+            is_useless = is_new and (error.transient or catalog.read_owner() is None)
+            name = self._name(settings) if is_useless else ""
+            keeper_files.update(keeper_files.INPUTS, useless_remote=name)
+            subject = "The new remote failed" if is_new else "Backups are not running"
+            return before, BackupProblem(f"{subject}: {error}", transient=error.transient)
+        keeper_files.update(keeper_files.INPUTS, useless_remote="")
         return settings, None
 
-    def only_reads(self) -> bool:
+    def _only_reads(self, catalog: Catalog) -> bool:
         """Return whether this application takes no backups, and uses another one's folder.
 
         That is a dry run of a recovery, which must not write to the remote, not even as a test.
@@ -227,22 +284,18 @@ class Backups:
             return True
         if node.settings.backup_interval or not node.settings.cluster_name:
             return False
-        owner = Catalog(self.remote(), self.folder).read_owner()
+        owner = catalog.read_owner()
         return owner is not None and not self.claimant.has_name_of(owner)
 
     def remote(self) -> rclone.Remote:
-        """Return the configured remote, even if the keeper still uses the previous one.
-
-        The new remote need not have passed the write test, because listing and restoring only
-        read. Also, an operator who has just changed the remote does not expect to restore or
-        delete backups on the old one.
+        """Return the primary remote for commands. See `_previous`.
 
         Raises:
-            BackupError: no usable remote is configured.
+            BackupError: no usable remote is configured, and none was before.
         """
-        if self._chosen.settings is None:
+        if (settings := self._settings) is None:
             raise errors.BackupError(self.refusal)
-        return rclone.Remote(self._chosen.settings)
+        return rclone.Remote(settings)
 
     @property
     def is_off(self) -> bool:
@@ -257,11 +310,11 @@ class Backups:
     @property
     def refusal(self) -> str:
         """Why there is no usable remote, or "" if there is one."""
-        return "" if self._chosen.settings else self._chosen.message or keeper_files.NO_REMOTE
+        return "" if self._settings else self._chosen.message or keeper_files.NO_REMOTE
 
     def secondary_remote(self) -> rclone.Remote | None:
         """Return the secondary remote, or None if there is none."""
-        return rclone.Remote(self._copy.settings) if self._copy.settings else None
+        return rclone.Remote(settings) if (settings := self._copy_settings) else None
 
     def remotes_for(self, detail: RemoteBackup) -> tuple[rclone.Remote, rclone.Remote | None]:
         """Return the remote to restore a backup from, and the other remote if there are two.
@@ -379,7 +432,8 @@ class Backups:
             unavailable_reason=self.refusal,
             local_snapshot_interval=settings.local_snapshot_interval,
             local_snapshot_cron=settings.local_snapshot_cron,
-            keeps_local_snapshots=not settings.prunes,
+            keeps_local_snapshots=not settings.prunes_local_snapshots,
+            keeps_backups=not settings.prunes,
             cron=settings.backup_cron,
             takeover=node.takeover is not None,
             metrics_address=node.addresses.client_bind if scraped else "",

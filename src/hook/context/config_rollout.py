@@ -1,9 +1,9 @@
 """Applies the options that etcd reads: checks them first, and reverts them if etcd rejects them.
 
-The leader records two things in the application databag: the options that all units last ran
-with, and any options that etcd cannot start with on some unit. While a rejection is recorded, no
-unit applies those options, and units that already did revert. It is cleared when the operator
-changes the options, or when the unit that rejected them can use them after all.
+The leader records two things in the application databag: the options in force, and any options
+that etcd cannot start with on some unit. While a rejection is recorded, no unit applies those
+options, and units that already did revert. It is cleared when the operator changes the options, or
+when the unit that rejected them can use them after all.
 """
 
 from __future__ import annotations
@@ -12,8 +12,9 @@ import contextlib
 import json
 import logging
 import time
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING
 
+import msgspec
 from msgspec import structs
 
 import errors
@@ -22,13 +23,14 @@ from cluster.model.view import Failure, Service, Unit
 from etcd.server import config as etcd_config
 from etcd.server import exit_reason, service
 from etcd.server.exit_reason import FailureKind
-from hook.context import configurator, repair_log
-from hook.context import settings as charm_settings
+from hook.context import configurator, repair_log, resolution
 from hook.context.configurator import EtcdConfigurator
-from hook.context.settings import Settings, SettingsError
-from machine import files, state_file, untrusted
+from hook.context.resolution import EtcdRejection
+from hook.context.settings import ETCD, Problem, Settings, SettingsError
+from machine import files, state_file
 from machine.state_file import StateFile
-from machine.untrusted import InputError
+from relations.peer.schema import PeerError
+from values.options import Raw
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -39,9 +41,11 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-AGREED = "options"
+IN_FORCE = "options-in-force"  # a JSON object; see `resolution.select_for_record`
+OLD_RECORD = "options"  # its predecessor up to release 2.0, which only the migration reads
 REFUSED = "refused-options"  # "FINGERPRINT REASON"
-REFUSED_BY = "refused-options-by"  # "FINGERPRINT UNIT"
+REFUSED_BY = "refused-options-by"  # "FINGERPRINT UNIT", and then any options at fault
+CONVERTED = StateFile(files.MEMORY / "converted-options", state_file.TEXT, default="")
 FAILED = StateFile(
     files.MEMORY / "failed-options",
     state_file.TEXT,
@@ -52,97 +56,161 @@ _OPTIONS = (FailureKind.ADDRESS, FailureKind.OTHER)
 """The kinds of start-up failure that new options can cause."""
 
 
-def read_settings(
-    raw: charm_settings.Raw,
-    peers: Peers,
-    application: str,
-    own: Failure | None = None,
-) -> Settings:
+def read_settings(raw: Raw, peers: Peers, application: str, me: Unit | None = None) -> Settings:
     """Return the settings that this unit should use.
 
-    `raw` is the output of `config-get`. `own` is a rejection by this unit's etcd that is not yet
-    published.
+    `raw` is the output of `config-get`. `me` is this unit's record, if it has a rejection that is
+    not yet published.
 
     Raises:
-        SettingsError: the options are unusable, and there are no previous ones.
         PeerError: the peer relation cannot be read.
     """
     state = peers.state()
+    units = {unit.name: unit for unit in (*peers.units(), me) if unit}.values()
+    rejections = [
+        EtcdRejection(*unit.rejected_options, unit.rejected_names)
+        for unit in units
+        if unit.rejected_options
+    ]
     fingerprint, _, reason = state.get(REFUSED, "").partition(" ")
-    refused = {fingerprint: reason} if fingerprint else {}
-    published = [unit.rejected_options for unit in peers.units()]
-    refused |= {each.of: each.reason for each in (*published, own) if each}
-    return charm_settings.resolve(raw, _agreed(state.get(AGREED, "")), refused, application)
+    if fingerprint:
+        rejections.append(EtcdRejection(fingerprint, reason, _read_rejecting_unit(state)[1]))
+    return resolution.resolve(raw, _read_earlier(peers), rejections, application)
 
 
-def _agreed(text: str) -> charm_settings.Raw:
-    if not text:
-        return {}
+def _read_earlier(peers: Peers) -> Raw:
+    """Return the options that were last in force, or {} for a new application."""
+    return parse_record(peers.state().get(IN_FORCE) or CONVERTED.read())
+
+
+def parse_record(text: str) -> Raw:
+    """Return the options in a stored record, or {} if there is none that can be read."""
     try:
-        return cast("charm_settings.Raw", untrusted.json_object(text))
-    except InputError:
-        log.warning("Ignoring the record of the previous options, because it is malformed")
+        return msgspec.json.decode(text or "{}", type=dict[str, bool | int | float | str])
+    except (msgspec.DecodeError, RecursionError):
+        log.warning("Ignoring the record of the options in force, because it is malformed")
         return {}
+
+
+def awaits_conversion(peers: Peers) -> bool:
+    """Return whether the options in force are still only in the record of an earlier release."""
+    with contextlib.suppress(PeerError):  # The reconcile reports this.
+        state = peers.state()
+        return OLD_RECORD in state and IN_FORCE not in state and not CONVERTED.exists()
+    return False
 
 
 def apply_options(node: PreparedNode, *, options_only: bool) -> None:
-    """Write etcd's configuration, or keep the current one if etcd rejects the new options.
+    """Write etcd's configuration, without any group of new options that etcd rejects.
 
     `options_only` means that no other part of the configuration can have changed.
 
     Raises:
-        SettingsError: etcd rejects the options, and there are no previous ones.
+        SettingsError: etcd rejects the options, and none can take their place.
     """
-    if (
-        node.state.me.rejected_options
-        and node.state.me.rejected_options.of != node.settings.requested_fingerprint
-    ):
-        node.state.update_me(rejected_options=None)
+    rejection = node.state.me.rejected_options
+    if rejection and rejection.of != node.settings.requested_fingerprint:
+        node.state.update_me(rejected_options=None, rejected_names=())
     started = node.root.stamp() is not None
     if options_only and (
         not started or configurator.FINGERPRINT_FILE.read() == node.settings.fingerprint
     ):
         return
     try:
-        if started:
-            EtcdConfigurator(node).refresh()
-        elif node.ready and not etcd_config.CONFIG.exists():
-            EtcdConfigurator(node).check_options()
-    except errors.OptionsError as error:
-        if node.settings.fingerprint == node.state.me.options:
-            log.warning("Keeping etcd's current configuration: %s", error)
-            if isinstance(error, errors.SettingError):  # The release has changed under them.
-                configurator.FINGERPRINT_FILE.remove()  # Check again in every hook.
-                problem = f"{error}. Change the option extra-settings"
-                node.state.settings = structs.replace(node.settings, problem=problem)
-            return  # etcd already runs with these options, so they are not the cause.
-        log.warning("etcd cannot start with the new options: %s", error)
-        _reject(node, str(error))
-        EtcdConfigurator(node).refresh()
+        _configure(node, started=started)
+    except errors.OptionsError as error:  # etcd already runs with these options.
+        log.warning("Keeping etcd's current configuration: %s", error)
+        if isinstance(error, errors.SettingError):  # The release has changed under them.
+            configurator.FINGERPRINT_FILE.remove()  # Check again in every hook.
+            problem = Problem(("extra-settings",), f"{error}. Change the option extra-settings")
+            _add_problem(node, node.settings, problem)
     except errors.EtcdError as error:
         if not started:
             raise
         log.warning("Cannot check etcd's new configuration, will retry: %s", error)
         # Revert the settings, or this unit would publish a port that etcd does not listen on.
-        with contextlib.suppress(SettingsError):
-            _revert(node, Failure(node.settings.fingerprint, str(error)))
-        node.state.settings = structs.replace(node.settings, problem=str(error))
+        wanted = node.settings
+        failure = Failure(wanted.requested_fingerprint, str(error))
+        me = structs.replace(node.state.me, rejected_options=failure, rejected_names=())
+        kept = read_settings(node.options, node.peers, node.application, me)
+        kept = structs.replace(kept, problems=wanted.problems)
+        _add_problem(node, kept, Problem(tuple(ETCD), str(error)))
         node.schedule_reconcile(RETRY)
 
 
-def _reject(node: Node, reason: str) -> None:
-    """Publish that etcd cannot use the current options, and revert to the previous ones."""
+def _configure(node: PreparedNode, *, started: bool) -> None:
+    """Check and write the configuration. Each round drops a group, until etcd accepts the rest.
+
+    Raises:
+        errors.OptionsError: the check fails with the options that etcd already runs with.
+    """
+    while True:
+        try:
+            if started:
+                EtcdConfigurator(node).refresh()
+            elif node.ready and not etcd_config.CONFIG.exists():
+                EtcdConfigurator(node).check_options()
+            return
+        except errors.OptionsError as error:
+            if node.settings.fingerprint == node.state.me.options:
+                raise
+            log.warning("etcd cannot start with the new options: %s", error)
+            _reject(node, *_find_culprits(node, str(error)))
+
+
+def _add_problem(node: Node, settings: Settings, problem: Problem) -> None:
+    node.state.settings = structs.replace(settings, problems=(*settings.problems, problem))
+
+
+def _find_culprits(node: Node, reason: str) -> tuple[str, tuple[str, ...]]:
+    """Return why etcd cannot start, and the options at fault. Each change is tried alone."""
+    wanted, earlier = node.settings, _read_earlier(node.peers)
+    changed = resolution.list_changed_groups(wanted, earlier)
+    base = dict(wanted.raw)
+    for group in changed:
+        base |= resolution.fall_back(group, earlier)[0]
+    culprits: dict[tuple[str, ...], str] = {}
+    for group in changed if len(changed) > 1 else ():
+        alone = Settings.load(base | {name: wanted.raw[name] for name in group.names})
+        try:
+            _check(node, alone)
+        except errors.OptionsError as error:
+            culprits[group.names] = str(error)
+    culprits = culprits or {group.names: reason for group in changed}
+    names = tuple(name for group in culprits for name in group)
+    return "; ".join(dict.fromkeys(culprits.values())) or reason, names
+
+
+def _check(node: Node, settings: Settings) -> None:
+    """Check other settings than those in force. See `EtcdConfigurator.check_options`."""
+    used, node.state.settings = node.settings, settings
+    try:
+        EtcdConfigurator(node).check_options()
+    finally:
+        node.state.settings = used
+
+
+def _reject(node: Node, reason: str, names: tuple[str, ...] = ()) -> None:
+    """Publish that etcd cannot use some options, by default all changed ones, and revert them.
+
+    Raises:
+        SettingsError: that would change nothing. No rejection is published.
+    """
     # The reason must end with the unit's name, because a leader that runs an earlier charm
     # revision reads the name from there.
-    rejection = Failure(node.settings.fingerprint, f"{reason} ({node.unit})")
-    node.state.update_me(rejected_options=rejection)
-    _revert(node, rejection)
+    rejection = Failure(node.settings.requested_fingerprint, f"{reason} ({node.unit})")
+    me = node.state.me
+    names = (*me.rejected_names, *names) if names else ()
+    me = structs.replace(me, rejected_options=rejection, rejected_names=names)
+    reverted = read_settings(node.options, node.peers, node.application, me)
+    if reverted.fingerprint == node.settings.fingerprint:
+        raise SettingsError(
+            f"etcd cannot start with these options: {rejection.reason}. Nothing was changed. "
+            f"Set other values with `juju config {node.application}`"
+        )
+    node.state.me, node.state.settings = me, reverted
     summary = f"returned to the previous options on {node.unit}"
     repair_log.update(node, Repair(int(time.time()), "options", summary, reason))
-
-
-def _revert(node: Node, rejection: Failure) -> None:
-    node.state.settings = read_settings(node.options, node.peers, node.application, rejection)
 
 
 def retry_rejected(node: Node) -> None:
@@ -152,20 +220,16 @@ def retry_rejected(node: Node) -> None:
     that passed the check but failed at the restart are not retried, because every retry would
     cost another restart.
     """
-    used = node.settings
     wanted = node.settings.rejected
     if wanted is None or node.state.me.rejected_options is None:
         return
     if FAILED.read() == wanted.fingerprint:
         return
-    node.state.settings = wanted
     try:
-        EtcdConfigurator(node).check_options()
-        node.state.update_me(rejected_options=None)
+        _check(node, wanted)
+        node.state.update_me(rejected_options=None, rejected_names=())
     except errors.EtcdError as error:
         log.info("etcd still cannot start with the new options: %s", error)
-    finally:
-        node.state.settings = used
 
 
 def revert_if_failed(node: Node, wait: float) -> None:
@@ -181,21 +245,18 @@ def revert_if_failed(node: Node, wait: float) -> None:
     if failure is None or failure.kind not in _OPTIONS:
         return
     log.warning("Reverting the options, because etcd failed with them: %s", failure.message)
-    FAILED.write(node.settings.fingerprint)
+    FAILED.write(node.settings.requested_fingerprint)
     try:
         _reject(node, failure.message)
     except SettingsError as error:
         log.warning("Cannot revert, because there are no previous options: %s", error)
-        # Withdraw this unit's rejection of the options. There are no previous options to revert
-        # to, so a recorded rejection would leave every unit without usable options.
-        node.state.update_me(rejected_options=None)
         return
     EtcdConfigurator(node).configure()
     service.restart(wait)
 
 
 def record_outcome(node: Node, *, healthy: bool) -> None:
-    """Record the options that all units run with, and any options that a unit rejected.
+    """Record the options in force, and any options that a unit rejected.
 
     Only the Juju leader records anything. `healthy` means that all members are healthy.
     """
@@ -205,13 +266,15 @@ def record_outcome(node: Node, *, healthy: bool) -> None:
     living = [node.state.me, *(u for u in node.peers.units() if u.alive and u.name != node.unit)]
     _record_rejection(node.peers, used.requested_fingerprint, living)
     same = all(u.options == used.fingerprint and not u.stale for u in living)
-    if healthy and same and not used.problem:
-        record_agreed(node)
+    record_in_force(node, etcd_runs_them=healthy and same)
 
 
-def record_agreed(node: Node) -> None:
-    """Record the options in effect as those to return to if later ones fail. Leader only."""
-    node.peers.set_state(AGREED, json.dumps(dict(node.settings.raw), sort_keys=True))
+def record_in_force(node: Node, *, etcd_runs_them: bool) -> None:
+    """Record the options in force as those to return to if later ones fail. Leader only."""
+    earlier = _read_earlier(node.peers)
+    record = resolution.select_for_record(node.settings, earlier, etcd_runs_them=etcd_runs_them)
+    node.peers.set_state(IN_FORCE, json.dumps(record, sort_keys=True))
+    node.peers.set_state(OLD_RECORD, "")
 
 
 def _record_rejection(peers: Peers, wanted: str, living: list[Unit]) -> None:
@@ -223,26 +286,27 @@ def _record_rejection(peers: Peers, wanted: str, living: list[Unit]) -> None:
     for unit in sorted(living, key=lambda unit: unit.name):
         if unit.rejected_options and unit.rejected_options.of == wanted:
             peers.set_state(REFUSED, f"{wanted} {unit.rejected_options.reason}")
-            peers.set_state(REFUSED_BY, f"{wanted} {unit.name}")
+            peers.set_state(REFUSED_BY, " ".join((wanted, unit.name, *unit.rejected_names)))
             return
     state = peers.state()
     if REFUSED not in state and REFUSED_BY not in state:
         return
     outdated = state.get(REFUSED, "").partition(" ")[0] != wanted
-    withdrawn = _rejecting_unit(state) in (unit.name for unit in living)
+    withdrawn = _read_rejecting_unit(state)[0] in (unit.name for unit in living)
     if outdated or withdrawn:
         peers.set_state(REFUSED, "")
         peers.set_state(REFUSED_BY, "")
 
 
-def _rejecting_unit(state: Mapping[str, str]) -> str:
-    """Return the unit whose rejection is recorded.
+def _read_rejecting_unit(state: Mapping[str, str]) -> tuple[str, tuple[str, ...]]:
+    """Return the unit whose rejection is recorded, and the options at fault.
 
     A leader of an earlier charm revision neither writes nor clears `REFUSED_BY`. It names the
     unit only at the end of the reason, as `(etcd/1)`.
     """
     fingerprint, _, reason = state.get(REFUSED, "").partition(" ")
-    recorded_for, _, unit = state.get(REFUSED_BY, "").partition(" ")
-    if recorded_for == fingerprint:
-        return unit
-    return reason.rpartition("(")[2].removesuffix(")")
+    match state.get(REFUSED_BY, "").split():
+        case [recorded_for, unit, *names] if recorded_for == fingerprint:
+            return unit, tuple(names)
+        case _:
+            return reason.rpartition("(")[2].removesuffix(")"), ()

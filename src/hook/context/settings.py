@@ -1,22 +1,22 @@
-"""Parses the application's options into an immutable `Settings`. No I/O."""
+"""Declares the application's options, their groups, and the `Settings` that they give. No I/O.
+
+`hook.context.resolution` decides which values are in force.
+"""
 
 from __future__ import annotations
 
-import contextlib
 import hashlib
 import itertools
 import json
-import shlex
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 
 import msgspec
-from msgspec import structs
 
 import errors
 import records
-from backup import schedule
-from backup.catalog import repository
+from backup.catalog import owner as catalog_owner
 from backup.remote import settings as remote_settings
+from backup.schedule import Retention, Schedule
 from cluster.maintenance.model import Options
 from cluster.model.view import Policy
 from values import (
@@ -30,8 +30,8 @@ from values import (
     windows,
 )
 from values.etcd_options import EtcdOptions
-from values.invalid import AmbiguousValueError, InvalidValueError, quote
-from values.options import Raw, Value
+from values.invalid import InvalidValueError
+from values.options import Group, Option, Raw, Value
 
 ETCD: Mapping[str, str] = {
     "port": "port",
@@ -39,47 +39,61 @@ ETCD: Mapping[str, str] = {
     **{option.name: field for field, option in etcd_options.OPTIONS.items()},
 }
 """The options that need a restart of etcd, each with its attribute of `Settings`."""
-_DURATIONS = (
-    *("backup_interval", "local_snapshot_interval", "backup_retention"),
-    *("archive_interval", "archive_retention", "authority_overlap"),
-)
-"""The fields in which a slip would delete backups or lock clients out."""
 SECRET_OPTIONS = ("rclone-config", "backup-passphrase", "take-over-credentials", "standby-of")
-_NOT_RECORDED = (*SECRET_OPTIONS, "paused")
-"""Options that never fall back to their previous values when another option is unusable."""
 
 
 class SettingsError(errors.Error):
-    """The options cannot be used. The message is shown in `juju status`."""
+    """etcd cannot start with the options, or with any that could replace them."""
+
+
+class Problem(msgspec.Struct, frozen=True):
+    """Why a group of options is not in force as the operator set it.
+
+    Attributes:
+        names: the options that are held back.
+        cause: what is wrong, and what to type.
+        meanwhile: what applies until then, or "".
+        is_new: the group has no earlier values, so those in force were never the operator's.
+    """
+
+    names: tuple[str, ...]
+    cause: str
+    meanwhile: str = ""
+    is_new: bool = False
+
+    @property
+    def message(self) -> str:
+        """The text for the status."""
+        return f"{self.cause}. Meanwhile, {self.meanwhile}" if self.meanwhile else self.cause
 
 
 def _up_to_a_year(text: str, least: int = 1, months_in: str = "M") -> float:
-    units = ("d", "h", "min", "s")
-    seconds = durations.parse_with_unit(text, units=units, least=least, months_in=months_in)
+    seconds = durations.parse(text, months_in=months_in)
     if seconds and not least <= seconds <= durations.YEAR:
         raise InvalidValueError(f"Use a duration from {least}s to 365d, or 0")
     return seconds
+
+
+def _with_unit(least: float, most: float) -> Callable[[str, Raw], str]:
+    """Return the `normalize` of a duration that is usually within these limits, in seconds."""
+    return lambda text, _: durations.add_unit(text, ("d", "h", "min", "s"), (least, most))
+
+
+def _schedule[T](name: str, default: str, part: Callable[[Schedule], T]) -> T:
+    """Declare a field that holds one part of a schedule."""
+    return options.text(
+        name, default, lambda t: part(Schedule.parse(t)), lambda t, _: Schedule.add_unit(t)
+    )
 
 
 def _archive_interval(text: str) -> float:
     return 0.0 if durations.is_off(text) else _up_to_a_year(text)
 
 
-def _archive_retention(text: str) -> float:
-    return _up_to_a_year(text, months_in="mM")
-
-
-def _overlap(text: str) -> float:
-    # A number as large as the seconds in a day has no other meaning, and nothing is deleted.
-    is_seconds = (durations.whole_number(text) or 0) >= durations.DAY
-    return _up_to_a_year(f"{text}s" if is_seconds else text, 30)
-
-
 def _cluster_name(name: str) -> str:
-    try:
-        return name and repository.folder(cluster_name=name)
-    except ValueError as error:
-        raise SettingsError(str(error)) from error
+    if name and not catalog_owner.FOLDER_NAME.fullmatch(name):
+        raise InvalidValueError(catalog_owner.FOLDER_NAME_RULE)
+    return name
 
 
 def _old_urls(text: str) -> tuple[str, ...]:
@@ -89,8 +103,14 @@ def _old_urls(text: str) -> tuple[str, ...]:
 
 
 def _retention(text: str) -> str:
-    schedule.Retention.parse(text)
-    return " ".join(text.split())
+    Retention.parse(text)
+    return text
+
+
+def _normalize_retention(text: str, accepted: Raw) -> str:
+    interval = Schedule.parse(OPTIONS["backup_interval"].text(accepted))
+    Retention.parse(text).check_age(interval.shortest_gap)
+    return Retention.normalize(text)
 
 
 def _window(text: str) -> str:
@@ -102,50 +122,55 @@ class Settings(EtcdOptions, records.Redacted, records.PartlyCompared, frozen=Tru
     """The parsed options, which `config.yaml` explains. Durations are in seconds.
 
     Attributes:
-        backup_interval: time between two backups, or 0 if off. See `schedule.Schedule`.
+        backup_interval: time between two backups, or 0 if off. See `Schedule`.
         backup_cron: a cron expression for backups, or "" for a fixed interval.
-        backup_retention: the text that `schedule.Retention` parses.
+        backup_retention: the text that `Retention` parses.
         extra_sans: additional SANs of the server certificates, with placeholders. See `sans`.
         standby: the option `standby-of` is set.
         client_urls: the option `client-address`, as sorted URLs.
         authentication: whether etcd's authentication must be on or off, or None for no preference.
-        raw: the options that these settings were parsed from, in canonical spelling.
-        problem: why the options set in Juju are not in use, or "". It blocks the unit.
-        requested_fingerprint: the fingerprint of the options set in Juju.
-        rejected: the settings that the operator asked for, if etcd cannot start with them.
+        raw: the options in force, in canonical spelling.
+        problems: why options that are set in Juju are not in force. They block the unit.
+        requested_fingerprint: the fingerprint before any of etcd's rejections took effect.
+        rejected: the settings before those rejections, if there are any.
     """
 
     REDACTED = ("raw", "rejected")
-    NOT_COMPARED = ("raw", "problem", "requested_fingerprint", "rejected")
+    NOT_COMPARED = ("raw", "problems", "requested_fingerprint", "rejected")
 
     # Whether etcd may bind a port below 1024 depends on the machine, so each unit checks that.
     port: int = options.integer("port", 2379, 1, 65535)
     peer_port: int = options.integer("peer-port", 2380, 1, 65535)
     metrics_port: int = options.integer("metrics-port", 2381, 1, 65535, off=True)
     backup_remote: str = options.plain("backup-remote", "")
-    backup_interval: float = options.text(
-        "backup-interval", "1h", lambda text: schedule.Schedule.parse(text).interval
-    )
-    backup_cron: str = options.text(
-        "backup-interval", "1h", lambda text: schedule.Schedule.parse(text).cron
-    )
+    backup_interval: float = _schedule("backup-interval", "1h", lambda each: each.interval)
+    backup_cron: str = _schedule("backup-interval", "1h", lambda each: each.cron)
     backup_retention: str = options.text(
-        "backup-retention", "last=24 hourly=24 daily=7 weekly=4 monthly=12", _retention
+        "backup-retention",
+        "last=24 hourly=24 daily=7 weekly=4 monthly=12",
+        _retention,
+        _normalize_retention,
     )
     backup_bandwidth: int = options.integer("backup-bandwidth", 0, 1, 10_000_000, off=True)
     backup_compact: bool = options.plain("backup-compact", False)
-    local_snapshot_interval: float = options.text(
-        "local-snapshot-interval", "6h", lambda text: schedule.Schedule.parse(text).interval
+    local_snapshot_interval: float = _schedule(
+        "local-snapshot-interval", "6h", lambda each: each.interval
     )
-    local_snapshot_cron: str = options.text(
-        "local-snapshot-interval", "6h", lambda text: schedule.Schedule.parse(text).cron
-    )
+    local_snapshot_cron: str = _schedule("local-snapshot-interval", "6h", lambda each: each.cron)
     archive: bool = options.plain("archive", True)
     archive_interval: float = options.text(
-        "archive-interval", "10s", _archive_interval, may_be_empty=True
+        "archive-interval",
+        "10s",
+        _archive_interval,
+        _with_unit(1, durations.HOUR),
+        may_be_empty=True,
     )
     archive_retention: float = options.text(
-        "archive-retention", "7d", _archive_retention, may_be_empty=True
+        "archive-retention",
+        "7d",
+        lambda text: _up_to_a_year(text, months_in="mM"),
+        _with_unit(durations.HOUR, durations.YEAR),
+        may_be_empty=True,
     )
     backup_copy_remote: str = options.plain("backup-copy-remote", "")
     s3_encryption: str = options.choice(
@@ -156,7 +181,13 @@ class Settings(EtcdOptions, records.Redacted, records.PartlyCompared, frozen=Tru
     extra_sans: tuple[str, ...] = options.text(
         "certificate-extra-sans", "", sans.parse, max_length=lengths.LIST
     )
-    authority_overlap: float = options.text("authority-overlap", "1d", _overlap, may_be_empty=True)
+    authority_overlap: float = options.text(
+        "authority-overlap",
+        "1d",
+        lambda text: _up_to_a_year(text, 30),
+        _with_unit(30, durations.YEAR),
+        may_be_empty=True,
+    )
     authentication: bool | None = options.plain("authentication", None)
     shared_prefixes: tuple[str, ...] = options.text(
         "shared-prefixes",
@@ -189,40 +220,31 @@ class Settings(EtcdOptions, records.Redacted, records.PartlyCompared, frozen=Tru
     standby: bool = False
     client_urls: tuple[str, ...] = ()
     raw: Raw = msgspec.field(default_factory=dict[str, Value])
-    problem: str = ""
+    problems: tuple[Problem, ...] = ()
     requested_fingerprint: str = ""
     rejected: Settings | None = None
 
     @classmethod
-    def parse(cls, raw: Raw) -> Settings:
-        """Parse the output of `config-get`.
-
-        Raises:
-            SettingsError: a value is invalid, or two values conflict.
-        """
-        given = raw
-        try:
-            raw = _canonical(classic_options.translate(given, OPTIONS.values()))
-            values = {field: option.read(raw) for field, option in OPTIONS.items()}
-            client_urls = _CLIENT_ADDRESS.check(
-                _CLIENT_ADDRESS.text(raw), lambda text: addresses.parse(text, values["port"])
-            )
-        except InvalidValueError as error:
-            raise SettingsError(str(error)) from error
-        settings = cls(
+    def load(cls, accepted: Raw, problems: Iterable[Problem] = ()) -> Settings:
+        """Return the settings of options that were accepted, now or by any earlier release."""
+        values = {field: option.read(accepted) for field, option in OPTIONS.items()}
+        return cls(
             **values,
-            standby=bool(raw.get("standby-of")),
-            client_urls=client_urls,
-            raw={key: value for key, value in raw.items() if key not in _NOT_RECORDED},
-            requested_fingerprint=_fingerprint(raw),
+            standby=bool(accepted.get("standby-of")),
+            client_urls=addresses.parse(BY_NAME["client-address"].text(accepted), values["port"]),
+            raw=accepted,
+            problems=tuple(problems),
+            requested_fingerprint=_fingerprint(accepted),
         )
-        _check_conflicts(settings, given)
-        return settings
 
     @property
     def fingerprint(self) -> str:
         """A hash of the options that etcd reads. It is the same on all units."""
         return _fingerprint(self.raw)
+
+    def list_problems(self, *names: str) -> list[Problem]:
+        """Return the problems that hold back any of these options."""
+        return [each for each in self.problems if not set(names).isdisjoint(each.names)]
 
     def sans(self, unit: str, hostname: str) -> tuple[str, ...]:
         """Return `extra_sans` for a unit, such as `etcd/0`, and the host name of its machine."""
@@ -233,23 +255,31 @@ class Settings(EtcdOptions, records.Redacted, records.PartlyCompared, frozen=Tru
         """Whether the archive runs, provided that there is a remote."""
         return bool(self.archive and self.archive_interval and self.backup_interval)
 
+    # While an option that decides what expires is refused, the value in force is not the one that
+    # the operator wants, and may keep less. So nothing of that kind expires.
+
     @property
     def prunes(self) -> bool:
-        """Whether backups, the archive and local snapshots may expire.
+        """Whether backups and archived changes may expire.
 
-        They do not while an option is refused, because the values in use are then not those that
-        the operator wants, and may keep less.
+        The archive keeps the backups that it needs, so both retentions decide together. The
+        interval decides how far back `last=` reaches.
         """
-        return not self.problem
+        return not self.list_problems("backup-retention", "archive-retention", "backup-interval")
+
+    @property
+    def prunes_local_snapshots(self) -> bool:
+        """Whether local snapshots may expire."""
+        return not self.list_problems("local-snapshot-interval")
 
     @property
     def retention_in_force(self) -> str:
-        """`backup_retention`, or the rule that keeps every backup. See `prunes`."""
+        """`backup_retention`, or the rule that keeps every backup."""
         return self.backup_retention if self.prunes else "none"
 
     @property
     def archive_retention_in_force(self) -> float:
-        """`archive_retention`, or 0 for no limit. See `prunes`."""
+        """`archive_retention`, or 0 for no limit."""
         return self.archive_retention if self.prunes else 0.0
 
     @property
@@ -269,7 +299,8 @@ class Settings(EtcdOptions, records.Redacted, records.PartlyCompared, frozen=Tru
             recover_total_loss=self.recover_total_loss,
             recover_nospace=self.recover_nospace,
             upgrades=self.upgrades,
-            take_over=bool(self.take_over),
+            # An empty cluster, once bootstrapped, would rule out the role that the operator wants.
+            take_over=bool(self.take_over or self.list_problems("take-over")),
             paused=self.paused,
             standby=self.standby,
         )
@@ -279,8 +310,9 @@ class Settings(EtcdOptions, records.Redacted, records.PartlyCompared, frozen=Tru
         """The options of automatic defragmentation and of recovery from NOSPACE."""
         retention = self.auto_compaction_retention
         periodic = self.auto_compaction_mode == "periodic"
+        lacks_window = any(each.is_new for each in self.list_problems("auto-defrag-window"))
         return Options(
-            auto_defrag=self.auto_defrag and not self.paused,
+            auto_defrag=self.auto_defrag and not self.paused and not lacks_window,
             single_member=self.defrag_single_member,
             window=self.defrag_window,
             free_percent=self.defrag_free_percent,
@@ -292,190 +324,92 @@ class Settings(EtcdOptions, records.Redacted, records.PartlyCompared, frozen=Tru
         )
 
 
-OPTIONS = options.declared(Settings)
-"""Each option by the name of its field."""
-_CLIENT_ADDRESS = options.Option("client-address", "", str, max_length=lengths.LIST)
-"""This option is not a field, because its parser needs the option `port`."""
-
-
-def resolve(raw: Raw, agreed: Raw, refused: Mapping[str, str], application: str) -> Settings:
-    """Return the settings to use: those set in Juju, or the previous ones if those are unusable.
-
-    Args:
-        raw: the output of `config-get`.
-        agreed: the options that all units last ran with, or {} if none are recorded.
-        refused: maps the fingerprint of options that etcd cannot start with to the reason.
-        application: the application's name, for the commands in messages.
-
-    Raises:
-        SettingsError: the options are unusable, and there are no previous ones.
-    """
-    agreed = _reset_refused(agreed)
-    raw, slips = _replace_slips(raw, agreed)
-    settings = _choose(raw, agreed, refused, application)
-    if slips and not settings.problem:
-        return structs.replace(settings, problem=slips[0])
-    return settings
-
-
-def _reset_refused(agreed: Raw) -> Raw:
-    """Return the recorded options with the default for each duration that is refused.
-
-    An earlier release may have recorded such a value. It must not become the one to return to.
-    """
-    checked = [OPTIONS[field] for field in _DURATIONS]
-    return {**agreed, **{each.name: each.text({}) for each in checked if not each.accepts(agreed)}}
-
-
-def _replace_slips(raw: Raw, agreed: Raw) -> tuple[Raw, list[str]]:
-    """Replace each slip by the option's previous value, or else by its default.
-
-    A slip is a value that has several meanings. Unlike an invalid value, it holds back no other
-    option, and does not keep a new cluster from starting.
-
-    Returns:
-        The options to parse, and a message for each slip.
-    """
-    usable = dict(raw)
-    slips: list[str] = []
-    for field in (*_DURATIONS, "auto_compaction_retention"):
-        if not (slip := _describe_slip(field, usable)):
-            continue
-        usable[OPTIONS[field].name] = previous = OPTIONS[field].text(agreed)
-        if field == "auto_compaction_retention":  # The number depends on the mode.
-            usable["auto-compaction-mode"] = OPTIONS["auto_compaction_mode"].text(agreed)
-        is_suspended = field in ("backup_retention", "archive_retention")  # See `prunes`.
-        applies = "" if is_suspended else f"{quote(previous)} applies and "
-        slips.append(f"{slip}. Until then, {applies}no backup expires")
-    return usable, slips
-
-
-def _describe_slip(field: str, raw: Raw) -> str:
-    """Return why an option is a slip, by itself or given the other options, or else ""."""
-    option = OPTIONS[field]
-    try:
-        option.read(raw)
-        if field == "auto_compaction_retention":
-            etcd_options.check_history_unit(raw)
-        elif field == "backup_retention":
-            interval = OPTIONS["backup_interval"]
-            gap = interval.check(interval.text(raw), schedule.Schedule.parse).shortest_gap
-            rules = schedule.Retention.parse(option.text(raw))
-            option.check(option.text(raw), lambda _: rules.check_age(gap))
-    except AmbiguousValueError as error:
-        return str(error)
-    except InvalidValueError:
-        pass  # `_choose` reports it.
-    return ""
-
-
-def _choose(raw: Raw, agreed: Raw, refused: Mapping[str, str], application: str) -> Settings:
-    """Return the parsed options, or the previous ones with a problem. See `resolve`."""
-    try:
-        wanted = _keep_agreed_spelling(Settings.parse(raw), agreed)
-    except SettingsError as error:
-        if (kept := _previous(raw, agreed)) is None:
-            raise
-        problem = f"{error}. Still using the previous options"
-        with contextlib.suppress(InvalidValueError):
-            raw = classic_options.translate(raw, OPTIONS.values())
-        return structs.replace(kept, problem=problem, requested_fingerprint=_fingerprint(raw))
-    if (reason := refused.get(wanted.fingerprint)) is None:
-        return wanted
-    kept = _previous(raw, {key: agreed[key] for key in ETCD if key in agreed})
-    if kept is None or kept.fingerprint == wanted.fingerprint:
-        raise SettingsError(
-            f"etcd cannot start with these options: {reason}. Nothing was changed. "
-            f"Set other values with `juju config {application}`"
-        )
-    changed = [key for key in ETCD if kept.raw.get(key) != wanted.raw.get(key)]
-    new, old = (_assignments(each.raw, changed, raw) for each in (wanted, kept))
-    problem = (
-        f"etcd cannot start with {new}: {reason}. Still using the previous options. "
-        f"Set another value, or run `juju config {application} {old}`"
-    )
-    return structs.replace(
-        kept, problem=problem, requested_fingerprint=wanted.fingerprint, rejected=wanted
-    )
-
-
-def _keep_agreed_spelling(settings: Settings, agreed: Raw) -> Settings:
-    """Keep the previous text of `auto-compaction-retention` if it means the same duration.
-
-    The text goes into etcd's configuration, so changing `1` to `1h` would restart all members.
-    """
-    key = "auto-compaction-retention"
-    previous = str(agreed.get(key, ""))
-    current = settings.auto_compaction_retention
-    if settings.auto_compaction_mode == "periodic" and previous != current:
-        with contextlib.suppress(InvalidValueError):
-            if etcd_options.history_seconds(previous) == etcd_options.history_seconds(current):
-                kept = Settings.parse({**settings.raw, key: previous})
-                return structs.replace(kept, paused=settings.paused, standby=settings.standby)
-    return settings
-
-
-def _previous(raw: Raw, agreed: Raw) -> Settings | None:
-    # A record from an earlier charm revision lacks the later options, which had their defaults.
-    later = {"extra-settings": "", "lease-checkpoints": False}
-    merged = classic_options.drop_classic_names({**raw, **later, **agreed})
-    try:
-        return Settings.parse(merged) if agreed else None
-    except SettingsError:
-        return None
-
-
-def _assignments(values: Raw, keys: Sequence[str], given: Raw) -> str:
-    """Return arguments for `juju config`, under the names that the operator used in `given`."""
-    return " ".join(
-        f"{name}={shlex.quote(str(values[key]))}"
-        for key in keys
-        for name in classic_options.list_names_in_use(given, OPTIONS[ETCD[key]])
-    )
-
-
 def _fingerprint(raw: Raw) -> str:
     ports = {key: raw.get(key) for key in ("port", "peer-port")}
     text = json.dumps(ports | etcd_options.fingerprinted(raw))
     return hashlib.sha256(text.encode()).hexdigest()[:16]
 
 
-def _canonical(raw: Raw) -> Raw:
-    """Return the options with choices, and the durations that etcd reads, in canonical spelling.
-
-    A spelling that etcd itself understands is never changed. Units of different charm revisions
-    compare fingerprints of these texts, and a changed text restarts etcd.
-    """
-    result = dict(raw)
-    for option in OPTIONS.values():
-        if normalize := option.normalize:
-            result[option.name] = option.check(
-                option.text(raw), lambda text, normalize=normalize: normalize(text, result)
-            )
-    return result
+def _name_in_use(name: str, given: Raw) -> str:
+    return classic_options.list_names_in_use(given, BY_NAME[name])[0]
 
 
-def _check_conflicts(settings: Settings, given: Raw) -> None:
-    """Raise SettingsError if two valid options cannot be combined."""
-    peer_port, election, heartbeat = (
-        classic_options.list_names_in_use(given, OPTIONS[field])[0]
-        for field in ("peer_port", "election_ms", "heartbeat_ms")
-    )
-    ports = {
-        "port": settings.port,
-        peer_port: settings.peer_port,
-        "metrics-port": settings.metrics_port,
-    }
-    for (one, first), (other, second) in itertools.combinations(ports.items(), 2):
-        if first == second:
-            raise SettingsError(f"{one} and {other} are both {first}. Use different ports")
-    if settings.standby and settings.take_over:
-        raise SettingsError("standby-of and take-over cannot be combined. Reset one of them")
-    if problem := remote_settings.encryption_problem(settings.s3_encryption, settings.s3_kms_key):
-        raise SettingsError(f"Invalid s3-encryption or s3-kms-key-id: {problem}")
-    if settings.election_ms < 5 * settings.heartbeat_ms:  # etcd would not start
-        raise SettingsError(
-            f"{election}={settings.election_ms} is less than five times "
-            f"{heartbeat}={settings.heartbeat_ms}. Set {election} to at least "
-            f"{5 * settings.heartbeat_ms}"
+def _check_ports(accepted: Raw, given: Raw) -> None:
+    for one, other in itertools.combinations(("port", "peer-port", "metrics-port"), 2):
+        if accepted[one] == accepted[other]:
+            names = f"{_name_in_use(one, given)} and {_name_in_use(other, given)}"
+            raise InvalidValueError(f"{names} are both {accepted[one]}. Use different ports")
+
+
+def _check_timeouts(accepted: Raw, given: Raw) -> None:
+    election, heartbeat = int(accepted["election-timeout"]), int(accepted["heartbeat-interval"])
+    if election < 5 * heartbeat:  # etcd would not start
+        name = _name_in_use("election-timeout", given)
+        raise InvalidValueError(
+            f"{name}={election} is less than five times "
+            f"{_name_in_use('heartbeat-interval', given)}={heartbeat}. Set {name} to at least "
+            f"{5 * heartbeat}"
         )
+
+
+def _check_encryption(accepted: Raw, _: Raw) -> None:
+    encryption, key = str(accepted["s3-encryption"]), str(accepted["s3-kms-key-id"])
+    if problem := remote_settings.encryption_problem(encryption, key):
+        raise InvalidValueError(f"Invalid s3-encryption or s3-kms-key-id: {problem}")
+
+
+def _check_role(accepted: Raw, _: Raw) -> None:
+    if accepted["take-over"] and accepted["standby-of"]:
+        raise InvalidValueError("standby-of and take-over cannot be combined. Reset one of them")
+
+
+OPTIONS = options.declared(Settings)
+"""Each option by the name of its field."""
+BY_NAME: Mapping[str, Option] = {
+    each.name: each
+    for each in (
+        *OPTIONS.values(),
+        # These have no field of their own. The client port completes an address without a port.
+        Option("client-address", "", lambda t: addresses.parse(t, 1), max_length=lengths.LIST),
+        Option("standby-of", "", str),
+        Option(classic_options.CHANNEL, "auto", str),
+    )
+}
+"""Every option but the secrets that are read elsewhere. An option may depend on earlier ones."""
+REMOTE = Group(
+    ("backup-remote", "cluster-name", "s3-encryption", "s3-kms-key-id"),
+    _check_encryption,
+    meanwhile="the remote and the folder stay as they were",
+    waits="nothing is stored on a remote",
+)
+"""The secrets `rclone-config` and `backup-passphrase` belong here too. `Backups` holds them."""
+_DECLARED_GROUPS = (
+    REMOTE,
+    Group(("port", "peer-port", "metrics-port"), _check_ports),
+    Group(("heartbeat-interval", "election-timeout"), _check_timeouts),
+    Group(("auto-compaction-mode", "auto-compaction-retention")),
+    Group(
+        ("take-over", "standby-of"),
+        _check_role,
+        meanwhile="the application keeps its role, and bootstraps no cluster",
+    ),
+    Group(("tls-min-version",), safe={"tls-min-version": "TLS1.3"}),
+    Group(("upgrade-policy",), safe={"upgrade-policy": "none"}),
+    # The value may be a misspelt `off`, in a drill that must not write to the folder.
+    Group(
+        ("backup-interval",),
+        safe={"backup-interval": "off"},
+        meanwhile="{values} and no backup expires",
+    ),
+    Group(("backup-retention",), meanwhile="no backup expires"),
+    Group(("archive-retention",), meanwhile="no backup expires"),
+    Group(("local-snapshot-interval",), meanwhile="{values} and no local snapshot expires"),
+    Group(("auto-defrag-window",), waits="no member is defragmented automatically"),
+)
+_GROUP_OF = {name: group for group in _DECLARED_GROUPS for name in group.names}
+GROUPS: Sequence[Group] = tuple(
+    {
+        group.names: group for group in (_GROUP_OF.get(name, Group((name,))) for name in BY_NAME)
+    }.values()
+)
+"""All groups, in the order of the options. An option in no declared group is a group by itself."""

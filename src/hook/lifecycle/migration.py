@@ -8,6 +8,7 @@ record that only lacks newer fields needs no step, because those fields have def
 from __future__ import annotations
 
 import contextlib
+import json
 import logging
 import os
 import pathlib
@@ -28,11 +29,14 @@ from cluster.model.mode import Mode, Operation, Stage
 from cluster.model.role_record import RoleRecord
 from etcd.server import config as etcd_config
 from etcd.server import hiding, service
-from hook.lifecycle import admin_command
+from hook.context import config_rollout
+from hook.lifecycle import admin_command, old_options
 from keeper import systemd_unit
 from machine import apt, codec, files, processes, procfs, systemd, untrusted
+from relations.peer.relation import Peers
 from tls import csr
 from tls.deadline import Deadline
+from values.options import Raw
 
 log = logging.getLogger(__name__)
 
@@ -65,13 +69,21 @@ class _OldMaintenance(msgspec.Struct, frozen=True):
     paused: bool = False
 
 
-def run(is_signed: Callable[[csr.SigningRequest], bool], key_type: Callable[[], str]) -> None:
+def run(
+    peers: Peers,
+    given: Raw,
+    is_signed: Callable[[csr.SigningRequest], bool],
+    key_type: Callable[[], str],
+) -> None:
     """Run every step. A step that fails is logged, and runs again at the next refresh.
 
     Args:
+        peers: the peer relation.
+        given: the output of `config-get`.
         is_signed: returns whether the external CA has signed a request.
         key_type: returns the value of `certificate-key-type`.
     """
+    _attempt(lambda: convert_options(peers, given))  # The next step removes what it goes by.
     _attempt(merge_keeper_files)
     _attempt(record_listening_urls)
     _attempt(remove_hiding_units)
@@ -83,6 +95,15 @@ def _attempt(step: Callable[[], None]) -> None:
         step()
     except (errors.Error, OSError, ValueError) as error:
         log.warning("Cannot convert a file of the previous charm revision: %s", error)
+
+
+def convert_options(peers: Peers, given: Raw) -> None:
+    """Convert the record of the options in force, for use until the leader stores today's."""
+    if config_rollout.awaits_conversion(peers):
+        record = config_rollout.parse_record(peers.state()[config_rollout.OLD_RECORD])
+        before_2_0 = any(path.exists() for path in keeper_files.list_old_paths())
+        converted = old_options.convert(record, given, before_2_0=before_2_0)
+        config_rollout.CONVERTED.write(json.dumps(converted))
 
 
 def merge_keeper_files() -> None:

@@ -5,16 +5,19 @@ import pathlib
 import pytest
 
 from backup import keeper_files, keeper_status
+from backup.catalog.owner import FolderOwner
+from backup.catalog.repository import Catalog
 from backup.catalog.signing import Keys
-from backup.remote import rclone, selection
+from backup.remote import error_map, rclone, selection
 from backup.remote import settings as remote_settings
+from backup.remote.error_map import RemoteError
 from backup.remote.selection import Choice
 from backup.remote.settings import RemoteSettings
 from cluster.model.view import Unit
 from hook.backups import related_remote
 from hook.backups.manager import BackupProblem, Backups
 from hook.context.settings import Settings
-from keeper import systemd_unit
+from keeper import reporting, systemd_unit
 from support import fake_unit
 from support.any_record import replace
 
@@ -49,7 +52,7 @@ class FakeUnit:
         return True
 
     def configure(self, chosen: Choice) -> BackupProblem | None:
-        return Backups(self.node, chosen, "here").configure_keeper()
+        return next(iter(Backups(self.node, chosen, "here").configure_keeper()), None)
 
 
 @pytest.fixture
@@ -79,9 +82,9 @@ WAITING = Choice(selection.RemoteState.WAITING, message="Waiting for s3 to provi
 
 def test_secondary_remote_is_configured_or_its_problem_is_reported(unit, works):
     backups = Backups(unit.node, works, "here", works)
-    assert backups.configure_keeper() is None and unit.copy == works.settings
+    assert backups.configure_keeper() == [] and unit.copy == works.settings
     wrong = Choice(selection.RemoteState.INVALID, message="Backups are not copied: why")
-    problem = Backups(unit.node, works, "here", wrong).configure_keeper()
+    (problem,) = Backups(unit.node, works, "here", wrong).configure_keeper()
     assert problem is not None and problem.message == wrong.message
     assert unit.remote == works.settings and unit.copy is None
 
@@ -96,9 +99,35 @@ def test_keeper_endpoints_are_updated_even_if_new_remote_fails(unit, works, fail
     unit.endpoints = (*unit.endpoints, "https://198.18.0.2:2379")
     problem = unit.configure(fails)
     assert problem is not None and not problem.waiting
-    assert problem.message.startswith("Backups still go to the previous remote")
-    assert unit.remote == works.settings and unit.chosen == fails.settings
+    assert problem.message.endswith("Backups still go to the previous remote")
+    assert unit.remote == unit.chosen == works.settings
     assert unit.config.endpoints == unit.endpoints
+
+
+def test_commands_use_a_new_remote_that_has_backups_but_takes_no_upload(
+    unit, works, tmp_path, monkeypatch
+):
+    """That is a restore with a key that may only read."""
+    unit.configure(works)
+    (tmp_path / "other").mkdir()
+    other = remote_settings.from_config(str(tmp_path / "other"), "")
+    Catalog(rclone.Remote(other), "here").write_owner(FolderOwner("etcd", "lost", "uuid"))
+
+    def deny(_) -> None:
+        raise RemoteError(error_map.Kind.CREDENTIALS, "access denied")
+
+    monkeypatch.setattr(rclone.Remote, "check", deny)
+    backups = Backups(unit.node, Choice(selection.RemoteState.READY, other), "here")
+    assert backups.configure_keeper()
+    assert unit.remote == works.settings
+    assert backups.remote().settings == unit.chosen == other
+
+
+def test_status_admits_that_the_previous_remote_fails_too(unit, works, fails, monkeypatch):
+    unit.configure(works)
+    monkeypatch.setattr(reporting, "backup_problem", lambda _: "Backups fail: the key is disabled")
+    new, previous = Backups(unit.node, fails, "here").configure_keeper()
+    assert "still go" not in new.message and "disabled" in previous.message
 
 
 def test_failing_first_remote_is_not_used(unit, fails):

@@ -134,18 +134,18 @@ def test_keeper_encrypts_both_remotes_and_expires_clear_text(
 def test_running_cluster_keeps_the_passphrases_that_its_backups_need(
     etcd, s3, stored, tmp_path, monkeypatch
 ):
-    monkeypatch.setattr(manager.Backups, "_keeper_config", lambda _: None)
+    monkeypatch.setattr(manager.Backups, "_keeper_config", lambda _: keeper_config.build())
     given = []
     monkeypatch.setattr(systemd_unit, "ensure", lambda *arguments: given.append(arguments))
 
     def configure(remote: rclone.Remote) -> str:
         """Return the status, and check that the copies use the keeper's passphrases."""
         choices = ready(remote), single_backup.FOLDER, ready(remote.child("copies"))
-        problem = manager.Backups(fake_unit.create(tmp_path), *choices).configure_keeper()
+        problems = manager.Backups(fake_unit.create(tmp_path), *choices).configure_keeper()
         keeper_files.update(keeper_files.SECRETS, remote=(settings := given[-1][2]))
         assert given[-1][5].passphrases == settings.passphrases
-        assert (settings == remote.settings) == (problem is None)
-        return problem.message if problem else ""
+        assert (settings == remote.settings) == (not problems)
+        return problems[0].message if problems else ""
 
     old, new = parts.with_passphrase(s3, OLD), parts.with_passphrase(s3, NEW)
     both = parts.with_passphrase(s3, NEW, OLD)

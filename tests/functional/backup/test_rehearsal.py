@@ -17,7 +17,7 @@ from backup.restore import fetch
 from cluster.model.generation import Generation, Source
 from hook.backups import manager, related_remote
 from hook.backups.sources import RestoreSources
-from hook.context.settings import Settings
+from hook.context.settings import Problem, Settings
 from keeper import systemd_unit
 from keeper.backups.scheduler import BackupScheduler
 from support import fake_unit, keeper_config
@@ -68,7 +68,7 @@ def modification_times(folder: str) -> dict[pathlib.Path, int]:
 def test_restore_rehearsal_writes_nothing_to_the_remote(production, configured, tmp_path):
     before = modification_times(production.remote.settings.local_folders[0])
     backups, peers = deploy(production, interval=0.0)
-    assert backups.configure_keeper() is None
+    assert backups.configure_keeper() == []
     assert RestoreSources(backups).find_recovery_source()[0] is None
     backups.build_operations().verify("latest")
 
@@ -78,7 +78,7 @@ def test_restore_rehearsal_writes_nothing_to_the_remote(production, configured, 
         assert client.get("/key").value == b"production"
 
     peers.record = Generation(1, "second", Source.BACKUP, (), detail)
-    assert backups.configure_keeper() is None
+    assert backups.configure_keeper() == []
     keeper_config.write(tmp_path / "second.json", configured[-1])
     keeper = BackupScheduler(lambda: None, tmp_path / "second.json", tmp_path / "status.json")
     keeper.step()
@@ -94,15 +94,16 @@ def test_archive_runs_by_default_except_on_a_drill(production, configured, inter
     assert [each.archive_interval for each in configured] == [expected, 0.0]
 
 
-@pytest.mark.parametrize("problem", ["", "Invalid backup-interval"])
-def test_keeper_prunes_nothing_while_an_option_is_refused(production, configured, problem):
+@pytest.mark.parametrize("name", ["log-level", "backup-interval", "local-snapshot-interval"])
+def test_keeper_prunes_only_what_no_refused_option_decides(production, configured, name):
     backups, _ = deploy(production, interval=3600.0)
-    backups.node.state.settings = Settings(problem=problem)
+    backups.node.state.settings = Settings(problems=(Problem((name,), "Invalid"),))
     backups.configure_keeper()
     (config,) = configured
     keeps_backups = schedule.Retention.parse(config.retention) == schedule.Retention()
-    keeps = {keeps_backups, config.archive_retention == 0, config.keeps_local_snapshots}
-    assert keeps == {bool(problem)}
+    keeps = {keeps_backups, config.archive_retention == 0, config.claimant.retention is None}
+    assert keeps == {name == "backup-interval"}
+    assert config.keeps_local_snapshots == (name == "local-snapshot-interval")
 
 
 def test_restored_application_does_not_take_folder_from_running_owner(production, configured):

@@ -29,9 +29,9 @@ from hook.backups import manager as backup_manager
 from hook.certificates import operator_clients, trust_state
 from hook.certificates.manager import Keyring
 from hook.context import repair_log
-from hook.context.settings import Settings
 from hook.context.unit import HookState, Node, with_observation, with_readiness
 from relations.peer import goal_state
+from support import strict_options
 from support.any_record import replace
 from tls import client_archive, pem_files, store
 from tls.ca import CA, Usage
@@ -120,7 +120,7 @@ class Site:
             me = Unit("etcd/0", token=self.token, started=True, client_url=self.urls[0])
         etcd.peers.publish(me)
         root = DataRoot(self.folder / "root", owner=None)
-        state = HookState(me, Settings.parse(etcd.config), root)
+        state = HookState(me, strict_options.parse(etcd.config), root)
         return Node("etcd/0", etcd.peers, etcd.config, self.disk, self.folder, state)
 
     def _reconcile(self, etcd: charm.EtcdCharm) -> None:

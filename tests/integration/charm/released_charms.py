@@ -27,6 +27,7 @@ ROOT = pathlib.Path(__file__).parents[3]
 CACHE = ROOT / "build" / "released-charms"
 RELEASED = (
     "1175b61", "efea249", "d4dee071", "d2d8de25", "6c38938e", "6d034506", "68350faf", "f747e0ea",
+    "1ae645d2",
 )  # fmt: skip
 """The released commits, oldest first. `juju refresh` from each must need no manual step."""
 _FROM_COMMIT = ("src", "lib", "actions.yaml", "config.yaml", "metadata.yaml")

@@ -123,9 +123,7 @@ def test_previous_remote_is_used_if_new_one_fails(cluster: Cluster, store: str):
         for unit in cluster.units():
             output = cluster.keeper_remote(unit)["config"]
             assert f"{store}:{bucket.PORT}" in output
-        action = cluster.refusal("list-backups")
-        assert "vault:backups" in action and "cannot be reached" in action
-        assert admin(cluster, "backup list 2>&1", ok=False).strip() == f"etcd-admin: {action}"
+        assert ids(listed(cluster)) & ids(json.loads(admin(cluster, "backup list -o json")))
     finally:
         cluster.juju.config("etcd", {"rclone-config": before})
     cluster.wait_healthy(UNITS)

@@ -12,7 +12,7 @@ import released_charms
 from cluster_under_test import Cluster, eventually
 
 CHARMS = pathlib.Path(__file__).parents[2] / "support" / "charms"
-FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH, EIGHTH = released_charms.RELEASED
+FIRST, SECOND, THIRD, FOURTH, *LATER = released_charms.RELEASED
 OPTIONS = {
     # Every earlier release accepted these spellings, so they must keep working.
     FIRST: {"backup-interval": "20 S"},
@@ -23,7 +23,7 @@ OPTIONS = {
         "archive-retention": "2h",
     },
 }
-OPTIONS |= dict.fromkeys((THIRD, FOURTH, FIFTH, SIXTH, SEVENTH, EIGHTH), OPTIONS[SECOND])
+OPTIONS |= dict.fromkeys((THIRD, FOURTH, *LATER), OPTIONS[SECOND])
 
 
 @pytest.fixture(scope="module")

@@ -62,8 +62,8 @@ def test_backup_interval_is_parsed(text, seconds):
         "age=1m",
         "age=x",
         "last=1d",
-        "count=3",
-        "age=90",
+        "count=3 last=4",
+        "age=12",
     ],
 )
 def test_malformed_retention_is_rejected(text):

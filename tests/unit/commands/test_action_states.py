@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import pathlib
 import re
 import time
@@ -36,7 +37,7 @@ from hook.lifecycle import admin_command
 from hook.lifecycle.admin_command import AdminConfig
 from machine import juju_exec, latency
 from relations.peer import goal_state, schema
-from support import fake_host, state_files
+from support import fake_host, state_files, strict_options
 from support.any_record import replace
 from unit.commands.fake_etcd import MEMBERS, RECORD, URLS, Etcd, Situation
 
@@ -308,3 +309,32 @@ def test_health_exit_code_shows_health(
     assert etcd_admin.main(typed.split()) == code
     printed = capsys.readouterr()
     assert printed.out and not printed.err
+
+
+RESCUE = (
+    *("health", "report", "snapshot", "create-backup", "list-backups"),
+    *("restore", "recover", "undelete", "promote"),
+)
+
+
+@pytest.mark.parametrize("state", [S.HEALTHY, S.QUORUM_LOST], ids=lambda state: state.value)
+def test_rescue_actions_end_the_same_while_every_option_is_refused(state, enter, tmp_path):
+    found, context = SITUATIONS[state][0], charm_context.context()
+    enter(found)
+    wrong = {"string": "?" * 20_000, "int": -1}
+    mistakes = {
+        name: wrong[declared["type"]]
+        for name, declared in strict_options.CONFIG.items()
+        if declared["type"] in wrong and name != "backup-remote"  # Some of them need a remote.
+    }
+
+    def run_action(action: str, config: dict) -> str:
+        event = context.on.action(action, params=params(action, tmp_path)[0])
+        try:
+            context.run(event, dataclasses.replace(juju_state(found), config=config))
+        except testing.ActionFailed as refused:
+            return refused.message
+        return "completed"
+
+    for action in RESCUE:
+        assert run_action(action, mistakes) == run_action(action, {}), action

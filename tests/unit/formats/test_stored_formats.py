@@ -48,7 +48,7 @@ from hook.context import (
     progress_file,
     repair_log,
 )
-from hook.lifecycle import admin_command, machine_owner
+from hook.lifecycle import admin_command, machine_owner, migration
 from hook.reconcile import fast_path, load_balancer
 from hook.standby import export
 from keeper.maintenance import store as maintenance_store
@@ -506,12 +506,14 @@ def test_stored_installation_source_still_matches(path):
 
 
 @pytest.mark.parametrize("commit", sorted(set(COMMITS) - {"1175b61", "efea249"}))
-def test_stored_agreed_and_rejected_options_are_read_back(commit, monkeypatch):
+def test_stored_agreed_and_rejected_options_are_read_back(commit, monkeypatch, tmp_path):
+    monkeypatch.setattr(config_rollout.CONVERTED, "path", tmp_path / "converted")
     monkeypatch.setattr(goal_state, "goal_state", lambda: {"etcd/0": "active"})
     app = load(SAMPLES / commit / "databag-cluster-app.json")
     agreed = json.loads(json.loads(app["state"])["options"])
     rejected = {**agreed, "max-txn-ops": 600}
     state = testing.State(relations=[testing.PeerRelation("cluster", local_app_data=app)])
+    run_hook(state, lambda c: migration.convert_options(Peers(c), rejected))
     used, _ = run_hook(state, lambda c: config_rollout.read_settings(rejected, Peers(c), "etcd"))
     assert used.raw.items() >= agreed.items()  # Newer options are added with their defaults.
     assert used.rejected.max_txn_ops == 600

@@ -76,12 +76,12 @@ def node(peers: Any, **changes: Any) -> fake_unit.Unit:
 
 def test_leadership_is_kept_while_remote_is_slow(wait, leader, monkeypatch):
     """Otherwise every hook of the leader would fail until the remote was back."""
-    backups = types.SimpleNamespace(folder="here", configure_keeper=wait)
+    backups = types.SimpleNamespace(folder="here", configure_keeper=lambda: wait() or [])
     monkeypatch.setattr(run.fencing, "write_fence_config", lambda _: False)
     monkeypatch.setattr(run.backup_manager, "record_auth", lambda _: None)
     monkeypatch.setattr(leader, "build_backups", lambda _: backups)
     assert leader.peers.set_restart_lock(RestartLock("etcd/0", 1))
-    assert run.configure_tools(leader, node(leader.peers, ready=True)) is None
+    assert run.configure_tools(leader, node(leader.peers, ready=True)) == []
     leader.peers.check_leadership()
 
 
@@ -123,7 +123,7 @@ def test_only_transient_problem_schedules_retry(transient: bool):
     problem = BackupProblem("Backups are not taken: why", transient=transient)
     healthy = plan.Plan((), plan.State.HEALTHY, "Healthy")
     clients = run.Clients(None, "", busy=False)
-    found = run.report_status(unit, healthy, CertificateStatus(True), clients, problem)
+    found = run.report_status(unit, healthy, CertificateStatus(True), clients, [problem])
     assert found.message == problem.message
     assert bool(scheduled) is transient
 
@@ -138,7 +138,7 @@ def test_every_phase_runs_after_a_restore_is_committed(leader, monkeypatch):
         "configure_etcd": (unit, None),
         "run_planner": (unit, committed),
         "serve_clients": run.Clients(None, "", busy=False),
-        "configure_tools": None,
+        "configure_tools": [],
     }
     for name in results:
         monkeypatch.setattr(

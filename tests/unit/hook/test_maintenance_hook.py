@@ -29,12 +29,12 @@ from cluster.model.rotation_record import Rotation
 from cluster.model.upgrade_record import Upgrade, UpgradePhase
 from cluster.model.view import Alarm, Disk, Etcd, Member, RestartLock, Unit
 from hook import advisories, maintenance
-from hook.context.settings import Settings, SettingsError
+from hook.context.settings import Problem, Settings, SettingsError
 from hook.context.unit import Observation
 from hook.unit_status import UnitStatus
 from keeper.maintenance import store
 from machine import files
-from support import fake_unit
+from support import fake_unit, strict_options
 from support.any_record import replace
 
 DEGRADED = UnitStatus("degraded", "waiting", "NOSPACE")
@@ -51,6 +51,9 @@ STOPPED = [
 ]
 CONFIRMED = Generation(1, "t", Source.NEW, (), confirmed=True)
 MEMBER = Unit("etcd/0", token="t", released_lock=1)
+
+
+QUOTA_REJECTED = (Problem(("quota-backend-bytes",), "rejected"),)
 
 
 @pytest.fixture
@@ -101,13 +104,13 @@ def test_status_for_full_disk_gives_no_other_advice(amend):
         MaintenanceReport(MaintenanceState.NO_DISK_SPACE, True),
         [Unit("db/0", stale=True)],
     )
-    status = amend(report, DEGRADED, units=restarting, problem="quota-backend-bytes was rejected")
+    status = amend(report, DEGRADED, units=restarting, problems=QUOTA_REJECTED)
     assert "free up 64 MiB" in status.message
-    assert "quota" not in status.message
+    assert "quota" not in status.message and "rejected" not in status.message
 
 
 def test_no_quota_advice_while_options_are_rejected(amend):
-    message = amend(STOPPED[0], DEGRADED, problem="rejected").message
+    message = amend(STOPPED[0], DEGRADED, problems=QUOTA_REJECTED).message
     assert message.endswith("; rejected")
     assert "quota" not in message
 
@@ -197,7 +200,7 @@ def test_invalid_instructions_stop_maintenance(tmp_path, text):
 def parse_options(changes: dict[str, object]) -> Options:
     declared = yaml.safe_load((pathlib.Path(__file__).parents[3] / "config.yaml").read_text())
     defaults = {key: o["default"] for key, o in declared["options"].items() if "default" in o}
-    return Settings.parse(defaults | changes).maintenance
+    return strict_options.parse(defaults | changes).maintenance
 
 
 @pytest.mark.parametrize(

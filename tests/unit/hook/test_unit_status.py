@@ -42,12 +42,25 @@ OPTIONS = BackupProblem("etcd cannot start with it", reason="configuration")
     ],
 )
 def test_most_serious_problem_wins(plan, trust, problem, reason, status, sentence):
-    assert unit_status.choose_status(plan, trust, problem) == UnitStatus(reason, status, sentence)
+    assert unit_status.choose_status(
+        plan, trust, [problem] if problem else [], "etcd/0"
+    ) == UnitStatus(reason, status, sentence)
     assert reason in status_reasons.REASONS
 
 
+def test_status_has_the_first_problem_and_counts_the_others():
+    found = unit_status.choose_status(WELL, TRUST, [AWAITED, OPTIONS, FAILS], "etcd/0")
+    assert found.status == "blocked"
+    assert found.message == "waiting for the bucket; for 2 more, run `juju run etcd/0 health`"
+
+
+def test_problem_that_delays_the_bootstrap_is_shown_before_the_cluster_serves():
+    role = BackupProblem("Invalid take-over", reason="configuration", delays_start=True)
+    assert unit_status.choose_status(LOST, TRUST, [role], "etcd/0").message == role.message
+
+
 def test_reason_key_is_saved_unless_machine_has_foreign_etcd():
-    unit_status.choose_status(LOST, TRUST, None).save()
+    unit_status.choose_status(LOST, TRUST, [], "etcd/0").save()
     assert keeper_files.REASON.read() == "quorum-lost"
     unit_status.from_error(ForeignEtcdError("another's")).save()
     UnitStatus("", "maintenance", "removed").save()

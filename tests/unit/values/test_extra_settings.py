@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from hook.context import settings
+from hook.context import resolution
 from hook.context.settings import Settings, SettingsError
+from support import strict_options
 from values import etcd_options, extra_settings, options
 from values.invalid import InvalidValueError
 
@@ -13,7 +14,7 @@ EXPECTED = (("compaction-batch-limit", "500"), ("enable-pprof", "true"), ("max-w
 
 
 def parse(text: str) -> Settings:
-    return Settings.parse({"extra-settings": text})
+    return strict_options.parse({"extra-settings": text})
 
 
 @pytest.mark.parametrize(
@@ -62,7 +63,7 @@ def test_canonical_text_reads_back(text):
 
 @pytest.mark.parametrize("text", ["", " \n", "{}", "# nothing yet"])
 def test_empty_value_restarts_nothing(text):
-    assert parse(text).fingerprint == Settings.parse({}).fingerprint
+    assert parse(text).fingerprint == strict_options.parse({}).fingerprint
     assert parse(text).has_default_etcd_options
 
 
@@ -99,18 +100,6 @@ def test_bad_setting_is_refused_by_name(text, named):
         parse(text)
 
 
-def test_refused_setting_falls_back_to_a_record_that_lacks_the_option():
-    found = settings.resolve({"extra-settings": "--name=x"}, {"port": 2379}, {}, "etcd")
-    assert found.extra == () and "Remove name" in found.problem
-
-
-def test_pause_applies_while_another_option_is_invalid():
-    agreed = Settings.parse({"paused": False, "port": 2379}).raw
-    found = settings.resolve({"paused": True, "port": 0}, agreed, {}, "etcd")
-    assert found.problem and found.policy.paused
-    assert not found.maintenance.auto_defrag and not found.maintenance.recover_nospace
-
-
 @pytest.mark.parametrize(
     "text",
     [
@@ -126,18 +115,18 @@ def test_pause_applies_while_another_option_is_invalid():
         "auth-token=simple,max-wals=10",
     ],
 )
-def test_bad_value_is_refused_even_if_already_in_use(text):
-    raw, name = {"extra-settings": text}, text.partition("=")[0]
-    new = settings.resolve(raw, {"port": 2379}, {}, "etcd")
-    assert new.extra == () and name in new.problem
-
-    with pytest.raises(SettingsError, match=name):
-        settings.resolve(raw, raw, {}, "etcd")
+def test_bad_value_is_refused_but_stays_in_force_if_it_was(text):
+    name = text.partition("=")[0]
+    raw = {"extra-settings": text}
+    for earlier, names in (({}, []), (raw, [name])):
+        found = resolution.resolve(raw, earlier, (), "etcd")
+        assert [each for each, _ in found.extra] == names
+        assert name in strict_options.describe_problems(found)
 
 
 def test_values_with_several_parts_are_accepted():
     text = "auth-token=jwt,priv-key=/k,sign-method=HS256 feature-gates=A=true,B=false cors=a,b"
-    assert len(settings.resolve({"extra-settings": text}, {}, {}, "etcd").extra) == 3
+    assert len(strict_options.parse({"extra-settings": text}).extra) == 3
 
 
 def test_shell_and_yaml_syntax_is_never_taken_as_a_value():

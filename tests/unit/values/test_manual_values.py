@@ -8,6 +8,7 @@ import pytest
 import yaml
 
 from hook.context import settings
+from support import strict_options
 from values import times
 
 CONFIG = yaml.safe_load((pathlib.Path(__file__).parents[3] / "config.yaml").read_text())
@@ -39,9 +40,7 @@ OTHERS = {
 
 
 def resolve(change: dict) -> settings.Settings:
-    found = settings.resolve(DEFAULTS | change, DEFAULTS | change, {}, "etcd")
-    assert found.problem == ""
-    return found
+    return strict_options.parse(DEFAULTS | change)
 
 
 @pytest.mark.parametrize("name", [*INTERVALS, "archive-retention", "authority-overlap"])

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from hook.context.settings import OPTIONS, Settings, SettingsError
+from hook.context.settings import OPTIONS, SettingsError
+from support import strict_options
 
 DEFAULTS = {option.name: option.default for option in OPTIONS.values()}
 
@@ -17,8 +18,8 @@ DEFAULTS = {option.name: option.default for option in OPTIONS.values()}
     ],
 )
 def test_false_means_off(name):
-    off = Settings.parse(DEFAULTS | {name: "off"})
+    off = strict_options.parse(DEFAULTS | {name: "off"})
     for word in ("false", "False", "no"):
-        assert Settings.parse(DEFAULTS | {name: word}) == off
+        assert strict_options.parse(DEFAULTS | {name: word}) == off
     with pytest.raises(SettingsError, match=name):
-        Settings.parse(DEFAULTS | {name: "true"})
+        strict_options.parse(DEFAULTS | {name: "true"})

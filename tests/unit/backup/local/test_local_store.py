@@ -12,9 +12,9 @@ from backup.local.store import LocalStore
 from cluster.maintenance import policy as maintenance
 from cluster.maintenance import room
 from etcd.datadir.root import DataRoot
-from hook.context.settings import Settings, SettingsError
+from hook.context.settings import SettingsError
 from machine import files
-from support import local_store
+from support import local_store, strict_options
 
 
 def test_order_survives_a_clock_that_goes_back(tmp_path):
@@ -124,7 +124,7 @@ def test_reserve_covers_a_defragmentation_and_a_restore(size):
 
 @pytest.mark.parametrize("text", ["90s", "15m", "daily", "30 2 * * *", "off", "false"])
 def test_interval_means_the_same_as_for_backups(text):
-    found = Settings.parse({"local-snapshot-interval": text, "backup-interval": text})
+    found = strict_options.parse({"local-snapshot-interval": text, "backup-interval": text})
     assert found.local_snapshot_interval == found.backup_interval
     assert found.local_snapshot_cron == found.backup_cron
 
@@ -132,4 +132,4 @@ def test_interval_means_the_same_as_for_backups(text):
 @pytest.mark.parametrize("text", ["1s", "often"])
 def test_unusable_interval_is_rejected(text):
     with pytest.raises(SettingsError):
-        Settings.parse({"local-snapshot-interval": text})
+        strict_options.parse({"local-snapshot-interval": text})

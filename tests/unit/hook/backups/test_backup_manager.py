@@ -25,7 +25,7 @@ from hook.backups.sources import RestoreSources
 from hook.context.settings import Settings
 from hook.restore import prepare
 from keeper import systemd_unit
-from support import fake_unit, memory_store
+from support import fake_unit, keeper_config, memory_store
 from support.stored_segments import Line
 
 
@@ -269,10 +269,13 @@ def test_secondary_is_used_if_it_has_backup(tmp_path, monkeypatch, copied):
 
 def test_unreadable_secret_keeps_secondary_remote(tmp_path, monkeypatch):
     told: list[object] = []
-    monkeypatch.setattr(Backups, "_keeper_config", lambda _: None)
+    monkeypatch.setattr(Backups, "_keeper_config", lambda _: keeper_config.build())
+    monkeypatch.setattr(related_remote.FILE, "path", tmp_path / "related")
     monkeypatch.setattr(systemd_unit, "ensure", lambda *given: told.append(given[-1]))
     before = remote_settings.from_config("far:etcd", "[far]\ntype = sftp\n")
-    keeper_files.update(keeper_files.SECRETS, copy=before)
+    keeper_files.update(
+        keeper_files.SECRETS, copy=before, remote=remote_settings.from_config("/near", "")
+    )
     first = selection.choose(selection.OFF, "near:etcd", "")
     for path in ("far:etcd", ""):
         second = selection.choose(selection.OFF, path, "")
@@ -297,7 +300,7 @@ def test_previous_remote_is_kept_if_new_one_is_unusable(
     """Backups continue, and only a transient error is retried every minute."""
     told: list[object] = []
     monkeypatch.setattr(related_remote.FILE, "path", tmp_path / "related")
-    monkeypatch.setattr(Backups, "_keeper_config", lambda _: None)
+    monkeypatch.setattr(Backups, "_keeper_config", lambda _: keeper_config.build())
     monkeypatch.setattr(systemd_unit, "ensure", lambda *given: told.append(given[2]))
     before = remote_settings.from_config("vault:etcd", "[vault]\ntype = sftp\n")
     keeper_files.update(keeper_files.SECRETS, remote=before)
@@ -309,7 +312,9 @@ def test_previous_remote_is_kept_if_new_one_is_unusable(
     monkeypatch.setattr(rclone.Remote, "list", lambda _: ())
     monkeypatch.setattr(rclone.Remote, "check", check)
     chosen = selection.choose(selection.OFF, path, config)
-    problem = Backups(fake_unit.create(tmp_path), chosen, "here").configure_keeper()
-    assert problem is not None and said in problem.message
+    backups = Backups(fake_unit.create(tmp_path), chosen, "here")
+    (problem,) = backups.configure_keeper()
+    assert backups.remote().settings == before
+    assert said in problem.message
     assert told == [before]
     assert problem.transient is again

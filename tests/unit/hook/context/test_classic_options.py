@@ -8,7 +8,9 @@ import pytest
 import yaml
 
 from hook.context import settings
-from hook.context.settings import Settings, SettingsError, resolve
+from hook.context.resolution import EtcdRejection, resolve
+from hook.context.settings import Settings
+from support import strict_options
 from values import classic_options
 
 OPTIONS = yaml.safe_load((pathlib.Path(__file__).parents[4] / "config.yaml").read_text())
@@ -33,7 +35,7 @@ each_alias = pytest.mark.parametrize(
 
 
 def parse(changes: dict) -> Settings:
-    return Settings.parse(DEFAULTS | changes)
+    return strict_options.parse(DEFAULTS | changes)
 
 
 def assert_same(one: Settings, other: Settings) -> None:
@@ -47,14 +49,15 @@ def test_defaults_are_those_of_the_classic_charm():
 @each_alias
 def test_value_means_the_same_under_either_name_or_both(alias, value, name):
     own = {name: int(value)}
-    before_refresh = Settings.parse(OWN_DEFAULTS | own)
+    before_refresh = strict_options.parse(OWN_DEFAULTS | own)
     for given in (own, {alias: value}, {alias: value, **own}):
         assert_same(parse(given), before_refresh)
 
 
 @pytest.mark.parametrize("channel", ["3.1/stable", "3.7/stable", "latest/edge", "", "?"])
 def test_channel_changes_no_setting(channel):
-    assert_same(parse({"channel": channel}), Settings.parse(OWN_DEFAULTS))
+    found, usual = parse({"channel": channel}), strict_options.parse(OWN_DEFAULTS)
+    assert (found, found.fingerprint) == (usual, usual.fingerprint)
 
 
 @pytest.mark.parametrize("text", [" Auto ", ""])
@@ -65,8 +68,10 @@ def test_automatic_snapshot_count_is_unset(text):
 @each_alias
 def test_conflict_names_both_options_and_keeps_the_previous_value(alias, value, name):
     agreed, other = parse({alias: value}), int(value) + 1
-    found = resolve(DEFAULTS | {alias: value, name: other}, agreed.raw, {}, "etcd")
-    assert f"{alias}={value} conflicts with {name}={other}" in found.problem
+    found = resolve(DEFAULTS | {alias: value, name: other}, agreed.raw, (), "etcd")
+    assert f"{alias}={value} conflicts with {name}={other}" in strict_options.describe_problems(
+        found
+    )
     assert_same(found, agreed)
 
 
@@ -80,10 +85,8 @@ def test_conflict_names_both_options_and_keeps_the_previous_value(alias, value, 
     ],
 )
 def test_unusable_value_is_reported_under_its_classic_name(alias, value):
-    with pytest.raises(SettingsError, match=alias):
-        resolve(DEFAULTS | {alias: value}, {}, {}, "etcd")
-    found = resolve(DEFAULTS | {alias: value}, OWN_DEFAULTS, {}, "etcd")
-    assert alias in found.problem
+    found = resolve(DEFAULTS | {alias: value}, OWN_DEFAULTS, (), "etcd")
+    assert alias in strict_options.describe_problems(found)
     assert_same(found, parse({}))
 
 
@@ -91,9 +94,16 @@ def test_unusable_value_is_reported_under_its_classic_name(alias, value):
 @pytest.mark.parametrize("both", [False, True])
 def test_suggested_command_undoes_a_value_that_etcd_rejects(alias, value, name, both):
     given = {alias: value, name: int(value)} if both else {alias: value}
-    found = resolve(DEFAULTS | given, OWN_DEFAULTS, {parse(given).fingerprint: "no"}, "etcd")
+    found = resolve(
+        DEFAULTS | given, OWN_DEFAULTS, [EtcdRejection(parse(given).fingerprint, "no")], "etcd"
+    )
     assert_same(found, parse({}))
-    for word in found.problem.split("`")[1].removeprefix("juju config etcd").split():
+    for word in (
+        strict_options.describe_problems(found)
+        .split("`")[1]
+        .removeprefix("juju config etcd")
+        .split()
+    ):
         key, text = word.split("=")
         given[key] = type(DEFAULTS[key])(text)
     assert_same(parse(given), parse({}))
@@ -101,7 +111,7 @@ def test_suggested_command_undoes_a_value_that_etcd_rejects(alias, value, name, 
 
 @each_alias
 def test_typo_in_another_option_keeps_the_requested_fingerprint(alias, value, name):
-    found = resolve(DEFAULTS | {alias: value, "backup-interval": "typo"}, OWN_DEFAULTS, {}, "etcd")
+    found = resolve(DEFAULTS | {alias: value, "backup-interval": "typo"}, OWN_DEFAULTS, (), "etcd")
     assert found.requested_fingerprint == parse({name: int(value)}).fingerprint
 
 

@@ -14,7 +14,7 @@ from backup import keeper_files, schedule
 from etcd.server import config as etcd_config
 from hook.context import settings as charm_settings
 from hook.context.settings import Settings, SettingsError
-from support import keeper_config
+from support import keeper_config, strict_options
 from values import classic_options, etcd_options, options
 
 OPTIONS = yaml.safe_load((pathlib.Path(__file__).parents[4] / "config.yaml").read_text())[
@@ -36,18 +36,21 @@ def test_every_option_is_declared_with_its_default():
     "name", [each.name for each in charm_settings.OPTIONS.values() if each.normalize]
 )
 def test_choice_value_is_accepted_in_any_case(name):
-    shouted = Settings.parse({**DEFAULTS, name: DEFAULTS[name].upper()})
-    assert shouted.raw[name] == DEFAULTS[name]
+    shouted = strict_options.parse({**DEFAULTS, name: DEFAULTS[name].upper()})
+    assert (shouted.raw[name].lower(), shouted.fingerprint) == (
+        DEFAULTS[name].lower(),
+        strict_options.parse({}).fingerprint,
+    )
 
 
 def test_defaults_match_config_yaml():
-    assert Settings.parse(DEFAULTS) == Settings()
+    assert strict_options.parse(DEFAULTS) == Settings()
 
 
 @pytest.mark.parametrize(("election", "waits"), [(1000, 60), (50_000, 150)])
 def test_quorum_wait_grows_with_election_timeout(election, waits):
     """A member that has just started calls an election within two election timeouts."""
-    settings = Settings.parse({**DEFAULTS, "election-timeout": election})
+    settings = strict_options.parse({**DEFAULTS, "election-timeout": election})
     assert settings.policy.quorum_wait == waits
 
 
@@ -61,6 +64,7 @@ def test_quorum_wait_grows_with_election_timeout(election, waits):
         {"max-txn-ops": 0},
         {"snapshot-count": True},
         {"watch-progress-notify-interval": "0s"},
+        {"auto-defrag-window": f"01:00-02:00 {'a/' * 300}b"},
         {"watch-progress-notify-interval": "5"},
         {"watch-progress-notify-interval": "1.5s"},
         {"log-level": "error"},
@@ -90,7 +94,7 @@ def test_quorum_wait_grows_with_election_timeout(election, waits):
 )
 def test_invalid_value_names_its_option(change):
     with pytest.raises(SettingsError, match=list(change)[-1]) as caught:
-        Settings.parse({**DEFAULTS, **change})
+        strict_options.parse({**DEFAULTS, **change})
     assert str(caught.value).isprintable()
 
 
@@ -122,13 +126,13 @@ def test_invalid_value_names_its_option(change):
     ],
 )
 def test_alternative_spelling_gives_same_settings_as_canonical_form(key, typed, clean):
-    one, other = (Settings.parse({**DEFAULTS, key: text}) for text in (typed, clean))
+    one, other = (strict_options.parse({**DEFAULTS, key: text}) for text in (typed, clean))
     assert one == other
     assert one.fingerprint == other.fingerprint, "a different fingerprint would restart etcd"
 
 
 def test_cron_schedule_sets_the_longest_gap_as_interval():
-    parsed = Settings.parse({**DEFAULTS, "backup-interval": "0 6,12 * * *"})
+    parsed = strict_options.parse({**DEFAULTS, "backup-interval": "0 6,12 * * *"})
     assert (parsed.backup_cron, parsed.backup_interval) == ("0 6,12 * * *", 18 * 3600)
 
 
@@ -136,7 +140,7 @@ def test_cron_schedule_sets_the_longest_gap_as_interval():
 def test_accepted_timings_are_valid_for_etcd(heartbeat, election):
     raw = {**DEFAULTS, "heartbeat-interval": heartbeat, "election-timeout": election}
     try:
-        taken = Settings.parse(raw)
+        taken = strict_options.parse(raw)
     except SettingsError:
         return
     assert 5 * taken.heartbeat_ms <= taken.election_ms <= 50_000
@@ -144,7 +148,7 @@ def test_accepted_timings_are_valid_for_etcd(heartbeat, election):
 
 @pytest.mark.parametrize("retention", ["0", "1", "1h", "30m", "10s", "1h30m"])
 def test_etcd_duration_is_kept_as_typed(retention):
-    parsed = Settings.parse({**DEFAULTS, "auto-compaction-retention": retention})
+    parsed = strict_options.parse({**DEFAULTS, "auto-compaction-retention": retention})
     assert parsed.auto_compaction_retention == retention
 
 
@@ -162,9 +166,11 @@ def test_etcd_duration_is_kept_as_typed(retention):
     ],
 )
 def test_extra_sans_expand_per_unit(text, names):
-    parsed = Settings.parse({**DEFAULTS, "certificate-extra-sans": text})
+    parsed = strict_options.parse({**DEFAULTS, "certificate-extra-sans": text})
     assert parsed.sans("etcd/1", "m2") == names
-    assert parsed.fingerprint == Settings.parse(DEFAULTS).fingerprint, "etcd must not restart"
+    assert parsed.fingerprint == strict_options.parse(DEFAULTS).fingerprint, (
+        "etcd must not restart"
+    )
 
 
 @pytest.mark.parametrize(
@@ -177,7 +183,7 @@ def test_extra_sans_expand_per_unit(text, names):
 )
 def test_invalid_extra_sans_name_the_option(text):
     with pytest.raises(SettingsError) as caught:
-        Settings.parse({**DEFAULTS, "certificate-extra-sans": text})
+        strict_options.parse({**DEFAULTS, "certificate-extra-sans": text})
     assert "certificate-extra-sans" in str(caught.value)
     assert str(caught.value).isprintable()
 
@@ -197,7 +203,9 @@ def test_description_states_the_limits(name):
         assert re.search(rf"(?<![0-9]){bound}(?![0-9])", described), (bound, described)
 
 
-@pytest.mark.parametrize("name", sorted(classic_options.drop_classic_names(OPTIONS)))
+@pytest.mark.parametrize(
+    "name", sorted(OPTIONS.keys() - {classic_options.CHANNEL, *classic_options.ALIASES.values()})
+)
 def test_description_states_the_unit(name):
     option = OPTIONS[name]
     chosen = ("log-level", "tls-min-version")
@@ -214,11 +222,11 @@ def test_integer_outside_its_limits_is_rejected(name):
     zero_is_off = name in ("metrics-port", "backup-bandwidth")
     for value in (-1 if zero_is_off else low - 1, high + 1):
         with pytest.raises(SettingsError, match=f"{name}={value}"):
-            Settings.parse({**DEFAULTS, name: value})
+            strict_options.parse({**DEFAULTS, name: value})
     for value in (low, high):
         other = {"election-timeout": 50_000} if name == "heartbeat-interval" else {}
         other = {"heartbeat-interval": 10} if name == "election-timeout" else other
-        Settings.parse({**DEFAULTS, **other, name: value})
+        strict_options.parse({**DEFAULTS, **other, name: value})
 
 
 @pytest.mark.parametrize(
@@ -234,14 +242,16 @@ def test_retention_rules_match_description(word):
 
 def test_multiline_retention_reaches_keeper():
     """A bundle with `backup-retention: |` produces a value with newlines."""
-    found = Settings.parse({**DEFAULTS, "backup-retention": "last=24\nage=90d\n"})
+    found = strict_options.parse({**DEFAULTS, "backup-retention": "last=24\nage=90d\n"})
     config = keeper_config.build(retention=found.backup_retention)
     assert keeper_files.Config.from_json(config.to_json()).retention == "last=24 age=90d"
 
 
 def test_lease_checkpoints_change_fingerprint_only_when_on():
     """Units of a revision without the option compare the fingerprint during a refresh."""
-    off, on = (Settings.parse({**DEFAULTS, "lease-checkpoints": each}) for each in (False, True))
+    off, on = (
+        strict_options.parse({**DEFAULTS, "lease-checkpoints": each}) for each in (False, True)
+    )
     assert (off.lease_checkpoints, on.lease_checkpoints) == (False, True)
     assert on.fingerprint != off.fingerprint == "1917172c64ffbb87"
 
@@ -255,9 +265,9 @@ def test_new_etcd_option_takes_effect_only_when_changed(monkeypatch):
         )
         return yaml.safe_load(etcd_config.render(config))
 
-    before = render(), Settings.parse(DEFAULTS).fingerprint
+    before = render(), strict_options.parse(DEFAULTS).fingerprint
     # The new option reuses an existing field.
     monkeypatch.setitem(etcd_options.OPTIONS, "gateway", options.Option("new", True, bool))
-    assert (render(), Settings.parse({**DEFAULTS, "new": True}).fingerprint) == before
+    assert (render(), Settings.load({**DEFAULTS, "new": True}).fingerprint) == before
     assert render(gateway=False)["new"] is False
-    assert Settings.parse({**DEFAULTS, "new": False}).fingerprint != before[1]
+    assert Settings.load({**DEFAULTS, "new": False}).fingerprint != before[1]

@@ -20,10 +20,10 @@ from etcd.server import config_check, exit_reason, service
 from etcd.server.exit_reason import FailureKind
 from hook.context import config_rollout, configurator, local_state, repair_log
 from hook.context.configurator import EtcdConfigurator
-from hook.context.settings import Settings, SettingsError
+from hook.context.settings import SettingsError
 from hook.context.unit import Node
 from machine import files, juju_exec
-from support import fake_unit
+from support import fake_unit, strict_options
 from support.any_record import replace
 
 CONFIG = yaml.safe_load((pathlib.Path(__file__).parents[4] / "config.yaml").read_text())
@@ -108,7 +108,7 @@ def application(tmp_path, monkeypatch) -> Application:
     for number in range(3):
         made.add(f"etcd/{number}")
     made.all_agree()
-    assert json.loads(made.state[config_rollout.AGREED])["port"] == 2379
+    assert json.loads(made.state[config_rollout.IN_FORCE])["port"] == 2379
     assert made.tried == [], "default options need no configuration check"
     return made
 
@@ -120,8 +120,10 @@ def test_rejected_options_keep_previous_config(application):
     with application.hook("etcd/1") as made:
         config_rollout.apply_options(made, options_only=False)
         assert made.settings.peer_port == 2380
-        assert TAKEN in made.settings.problem
-        assert "`juju config etcd peer-port=2380`" in made.settings.problem
+        assert TAKEN in strict_options.describe_problems(made.settings)
+        assert "`juju config etcd peer-port=2380`" in strict_options.describe_problems(
+            made.settings
+        )
     assert application.text("etcd/1") == before
     assert application.told["etcd/1"].rejected_options is not None
 
@@ -141,7 +143,7 @@ def test_options_rejected_on_one_unit_are_reverted_on_all_units(application):
     for unit in ("etcd/0", "etcd/2"):
         with application.hook(unit) as made:
             config_rollout.apply_options(made, options_only=True)
-            assert "etcd/1" in made.settings.problem
+            assert "etcd/1" in strict_options.describe_problems(made.settings)
     assert {unit: application.text(unit) for unit in application.told} == before
     assert application.tried == []
 
@@ -155,18 +157,21 @@ def test_rejection_remains_after_rejecting_unit_is_removed(application):
     del application.told["etcd/1"]
     with application.hook("etcd/2") as made:
         assert made.settings.peer_port == 2380
-    assert json.loads(application.state[config_rollout.AGREED])["peer-port"] == 2380
+    assert json.loads(application.state[config_rollout.IN_FORCE])["peer-port"] == 2380
     application.raw["peer-port"] = 2391
     with application.hook("etcd/2") as made:
         config_rollout.apply_options(made, options_only=False)
-        assert (made.settings.peer_port, made.settings.problem) == (2391, "")
+        assert (made.settings.peer_port, strict_options.describe_problems(made.settings)) == (
+            2391,
+            "",
+        )
     application.all_agree()
     assert config_rollout.REFUSED not in application.state
 
 
 def test_rejection_is_withdrawn_whatever_its_wording(application):
     application.raw["max-txn-ops"] = 500
-    wanted = Settings.parse(application.raw).fingerprint
+    wanted = strict_options.parse(application.raw).fingerprint
     unit = application.told["etcd/1"]
     rejection = view.Failure(wanted, "too much (etcd/9)")
     application.told["etcd/1"] = replace(unit, rejected_options=rejection)
@@ -174,14 +179,14 @@ def test_rejection_is_withdrawn_whatever_its_wording(application):
     assert application.state[config_rollout.REFUSED_BY] == f"{wanted} etcd/1"
     application.told["etcd/1"] = unit
     application.all_agree()
-    assert application.state.keys() == {config_rollout.AGREED}
+    assert application.state.keys() == {config_rollout.IN_FORCE}
 
 
 @pytest.mark.parametrize("leftover", [{}, {config_rollout.REFUSED_BY: "0123456789abcdef etcd/2"}])
 @pytest.mark.parametrize(("unit", "stays"), [("etcd/1", False), ("etcd/9", True)])
 def test_rejection_recorded_by_earlier_revision_is_read(application, leftover, unit, stays):
     application.raw["max-txn-ops"] = 500
-    wanted = Settings.parse(application.raw).fingerprint
+    wanted = strict_options.parse(application.raw).fingerprint
     application.state |= {
         config_rollout.REFUSED: f"{wanted} too much (really) ({unit})",
         **leftover,
@@ -196,7 +201,7 @@ def test_number_without_unit_never_becomes_the_agreed_value(application):
         application.all_agree()
         with application.hook("etcd/1") as made:
             assert made.settings.archive_retention == 7 * 86400
-            assert "archive-retention" in made.settings.problem
+            assert "archive-retention" in strict_options.describe_problems(made.settings)
 
 
 def test_new_unit_uses_previous_options(application):
@@ -215,8 +220,10 @@ def test_option_unknown_to_etcd_is_rejected(application, monkeypatch):
     with application.hook("etcd/1") as made:
         config_rollout.apply_options(made, options_only=False)
         assert made.settings.tls_min_version == "TLS1.2"
-        assert "3.4.25" in made.settings.problem
-        assert "`juju config etcd tls-min-version=TLS1.2`" in made.settings.problem
+        assert "3.4.25" in strict_options.describe_problems(made.settings)
+        assert "`juju config etcd tls-min-version=TLS1.2`" in strict_options.describe_problems(
+            made.settings
+        )
     assert "tls-min-version" not in application.text("etcd/1")
 
 
@@ -231,7 +238,7 @@ def test_quota_below_database_size_is_rejected(application, size, refused):
         os.truncate(database, size)
         config_rollout.apply_options(made, options_only=False)
         assert made.settings.quota_bytes == (8 << 30 if refused else 100 << 20)
-        assert ("defragmented" in made.settings.problem) is refused
+        assert ("defragmented" in strict_options.describe_problems(made.settings)) is refused
     assert (application.text("etcd/1") == before) is refused
 
 
@@ -254,7 +261,7 @@ def test_rejected_quota_applies_after_database_shrinks(application):
             with application.hook(unit) as made:
                 config_rollout.apply_options(made, options_only=True)
                 assert made.settings.quota_bytes == quota
-                assert bool(made.settings.problem) is (quota == 8 << 30)
+                assert bool(strict_options.describe_problems(made.settings)) is (quota == 8 << 30)
             assert f"quota-backend-bytes: {quota}" in application.text(unit)
 
 
@@ -270,12 +277,12 @@ def test_database_over_quota_does_not_block_option_changes(application):
         application.raw |= changed
         with application.hook("etcd/1") as made:
             config_rollout.apply_options(made, options_only=False)
-            assert made.settings.problem == ""
+            assert strict_options.describe_problems(made.settings) == ""
 
 
-def test_no_config_is_written_if_initial_options_are_rejected(tmp_path, monkeypatch):
+def test_new_application_never_falls_back_to_a_weaker_tls_version(tmp_path, monkeypatch):
     first = Application(tmp_path, monkeypatch)
-    first.raw["max-txn-ops"] = 500
+    first.raw["tls-min-version"] = "TLS1.3"
     first.problems["etcd/0"] = "it is too much"
     with (
         pytest.raises(SettingsError, match="it is too much"),
@@ -285,14 +292,44 @@ def test_no_config_is_written_if_initial_options_are_rejected(tmp_path, monkeypa
     assert not etcd_config.CONFIG.exists()
 
 
+def test_rejection_holds_back_only_the_groups_at_fault(application, monkeypatch):
+    def why_not(config: etcd_config.EtcdConfig, _) -> str:
+        return TAKEN if "2390" in config.listen_peer_urls[0] else ""
+
+    monkeypatch.setattr(config_check, "find_problem", why_not)
+    application.raw |= {"peer-port": 2390, "max-txn-ops": 500}
+    for unit in ("etcd/1", "etcd/0", "etcd/2"):
+        with application.hook(unit) as made:
+            config_rollout.apply_options(made, options_only=False)
+            application.run(made)
+            assert (made.settings.peer_port, made.settings.max_txn_ops) == (2380, 500)
+            assert "max-txn-ops" not in strict_options.describe_problems(made.settings)
+        assert "max-txn-ops: 500" in application.text(unit)
+    application.all_agree()
+    del application.told["etcd/1"]
+    with application.hook("etcd/2") as made:
+        assert (made.settings.peer_port, made.settings.max_txn_ops) == (2380, 500)
+        assert made.settings.list_problems("peer-port")
+
+
+def test_new_application_starts_without_a_group_that_etcd_rejects(tmp_path, monkeypatch):
+    first = Application(tmp_path, monkeypatch)
+    first.raw["max-txn-ops"] = 500
+    first.problems["etcd/0"] = "it is too much"
+    with first.hook("etcd/0") as made:
+        config_rollout.apply_options(made, options_only=False)
+        assert made.settings.max_txn_ops == 128
+        assert made.settings.list_problems("max-txn-ops")
+
+
 def test_invalid_value_keeps_previous_options(application):
     application.raw |= {"port": 70000, "backup-interval": "2h"}
     with application.hook("etcd/2") as made:
         config_rollout.apply_options(made, options_only=False)
-        assert (made.settings.port, made.settings.backup_interval) == (2379, 3600.0)
-        assert "port=70000" in made.settings.problem
+        assert (made.settings.port, made.settings.backup_interval) == (2379, 7200.0)
+        assert "port=70000" in strict_options.describe_problems(made.settings)
     application.all_agree()
-    assert json.loads(application.state[config_rollout.AGREED])["port"] == 2379
+    assert json.loads(application.state[config_rollout.IN_FORCE])["port"] == 2379
 
 
 def test_failed_check_is_retried(application):
@@ -302,7 +339,7 @@ def test_failed_check_is_retried(application):
     for told in (False, True):
         with application.hook("etcd/1") as made:
             config_rollout.apply_options(made, options_only=told)
-            assert made.settings.problem == "the disk is full"
+            assert strict_options.describe_problems(made.settings) == "the disk is full"
         assert application.text("etcd/1") == before
         assert application.told["etcd/1"].rejected_options is None
     assert application.tried == ["etcd-1"] * 2
@@ -320,7 +357,7 @@ def test_unchecked_port_is_not_published(application):
     with application.hook("etcd/1") as made:
         config_rollout.apply_options(made, options_only=False)
         assert made.peer_url == "https://198.18.0.1:2380"
-        assert made.settings.problem == "the disk is full"
+        assert strict_options.describe_problems(made.settings) == "the disk is full"
     assert application.told["etcd/1"].rejected_options is None
     del application.problems["etcd/1"]
     with application.hook("etcd/1") as made:
@@ -352,7 +389,7 @@ def test_equal_duration_causes_no_restart(application, before, now, mode, same):
     application.raw["auto-compaction-retention"] = now
     with application.hook("etcd/1") as made:
         config_rollout.apply_options(made, options_only=False)
-        assert bool(made.settings.problem) is (mode == "revision")
+        assert bool(strict_options.describe_problems(made.settings)) is (mode == "revision")
     assert (application.text("etcd/1") == text) is (same or mode == "revision")
 
 
@@ -409,7 +446,7 @@ def test_failure_with_agreed_options_blocks_no_unit(application, monkeypatch):
         config_rollout.revert_if_failed(made, 5.0)
     for unit in application.told:
         with application.hook(unit) as made:
-            assert made.settings.problem == ""
+            assert strict_options.describe_problems(made.settings) == ""
 
 
 def test_etcd_failure_does_not_reject_unchanged_options(application, monkeypatch):
@@ -434,7 +471,7 @@ def test_options_are_agreed_only_when_all_match(application, amiss):
             made.state.update_me(stale=amiss == "stale" and unit == "etcd/1")
     with application.hook("etcd/0") as made:
         config_rollout.record_outcome(made, healthy=amiss != "unhealthy")
-    assert json.loads(application.state[config_rollout.AGREED])["max-txn-ops"] == 128
+    assert json.loads(application.state[config_rollout.IN_FORCE])["max-txn-ops"] == 128
 
 
 def test_urls_keep_old_port_until_restart(application):

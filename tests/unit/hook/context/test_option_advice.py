@@ -9,6 +9,7 @@ import yaml
 
 from cluster.model.advisory import Topic
 from hook.context import option_advice, settings
+from support import strict_options
 
 DECLARED = yaml.safe_load((pathlib.Path(__file__).parents[4] / "config.yaml").read_text())[
     "options"
@@ -83,7 +84,7 @@ IDLE_ALONE = {
 def advise(options, **facts):
     raw = DEFAULTS | options
     deployment = option_advice.Deployment("db", **{"began_empty": True, **facts})
-    return list(option_advice.list_advisories(settings.Settings.parse(raw), raw, deployment))
+    return list(option_advice.list_advisories(strict_options.parse(raw), raw, deployment))
 
 
 def test_every_option_is_classified():

@@ -2,16 +2,13 @@
 
 from __future__ import annotations
 
-import pathlib
-
 import pytest
-import yaml
 
-from hook.context import settings
-from hook.context.settings import Settings, SettingsError
+from hook.context import resolution
+from hook.context.settings import Settings
+from support import strict_options
+from support.strict_options import DEFAULTS, describe_problems
 
-CONFIG = yaml.safe_load((pathlib.Path(__file__).parents[4] / "config.yaml").read_text())
-DEFAULTS = {key: o["default"] for key, o in CONFIG["options"].items() if "default" in o}
 PREVIOUS = DEFAULTS | {
     "backup-interval": "2h",
     "local-snapshot-interval": "3h",
@@ -23,9 +20,8 @@ PREVIOUS = DEFAULTS | {
 }
 SCHEDULES = [
     ("24", ["24h", "24min", "24s"]),
-    ("1440", ["1440h", "1440min", "1440s"]),
+    ("1440", ["1440min", "1440s"]),
     ("5", ["5h", "5min"]),
-    ("86400", ["86400s"]),
     ("1M", ["1min", "1mo"]),
     ("* */6 * * *", ["0 */6 * * *", "0-59 */6 * * *"]),
     ("* * * * 0", ["0 0 * * 0", "0-59 * * * 0"]),
@@ -36,37 +32,53 @@ SLIPS = [
     ("archive-interval", "10", ["10min", "10s"]),
     ("archive-retention", "6m", ["6min", "6mo"]),
     ("archive-retention", "7", ["7d", "7h"]),
-    ("archive-retention", "604800", ["604800s"]),
-    ("authority-overlap", "90", ["90d", "90s"]),
+    ("archive-retention", "2160", ["2160h", "2160s"]),
+    ("authority-overlap", "90", ["90d", "90h", "90min", "90s"]),
     ("backup-retention", "age=12", ["12d", "12mo"]),
     ("backup-retention", "age=6m", ["6min", "6mo"]),
-    ("backup-retention", "monthly=12 age=30", ["30d"]),
+    ("backup-retention", "monthly=12 age=30", ["30d", "30mo"]),
     ("backup-retention", "monthly=12 age=30d", ["monthly=2"]),
     ("backup-retention", "last=100 daily=7 age=2d", ["daily=3"]),
 ]
 
 
 def resolve(change: dict, agreed: dict) -> Settings:
-    return settings.resolve({**(agreed or DEFAULTS), **change}, agreed, {}, "etcd")
+    return resolution.resolve({**(agreed or DEFAULTS), **change}, agreed, (), "etcd")
 
 
 @pytest.mark.parametrize(
     ("name", "typed", "spellings"), [*SLIPS, ("auto-compaction-retention", "1000", ["1000h"])]
 )
 @pytest.mark.parametrize("agreed", [PREVIOUS, {}], ids=["running", "new"])
-def test_slip_keeps_previous_value_and_prunes_nothing(name, typed, spellings, agreed):
+def test_slip_keeps_previous_value_and_offers_each_reading(name, typed, spellings, agreed):
     found = resolve({name: typed, "backup-bandwidth": 7}, agreed)
-    assert found == Settings.parse({**agreed, "backup-bandwidth": 7})
-    assert not found.prunes
-    assert all(each in found.problem for each in (name, *spellings))
+    assert found == strict_options.parse({**agreed, "backup-bandwidth": 7})
+    (problem,) = found.problems
+    assert all(each in problem.cause for each in (name, *spellings))
+    if typed.isdigit():
+        assert problem.cause.count(" for ") == len(spellings) + name.startswith("auto-comp")
 
 
-@pytest.mark.parametrize(("name", "typed", "_"), SLIPS)
-@pytest.mark.parametrize("other", [{}, {"port": 0}], ids=str)
-def test_slip_in_force_at_a_refresh_is_refused(name, typed, _, other):
-    found = resolve(other, DEFAULTS | {name: typed})
-    assert found.problem and not found.prunes
-    assert found.backup_interval == 3600 and found.local_snapshot_interval == 6 * 3600
+@pytest.mark.parametrize(
+    ("name", "typed", "clean"),
+    [
+        *((name, "3600", "1h") for name in ("backup-interval", "archive-retention")),
+        *((name, "86400", "1d") for name in ("backup-interval", "local-snapshot-interval")),
+        *((name, "2592000", "30d") for name in ("archive-retention", "authority-overlap")),
+        ("backup-interval", "1800", "30min"),
+        ("archive-interval", "300", "5min"),
+        ("watch-progress-notify-interval", "600", "10min"),
+    ],
+)
+def test_number_with_one_plausible_unit_is_accepted(name, typed, clean):
+    assert strict_options.parse({name: typed}) == strict_options.parse({name: clean})
+
+
+def test_retention_with_one_meaning_is_accepted():
+    found = strict_options.parse({"backup-retention": "Count = 30, age=90"})
+    assert found.backup_retention == "last= 30, age=90d"
+    hours = strict_options.parse({"auto-compaction-retention": "24"})
+    assert hours.maintenance.keep_seconds == 24 * 3600
 
 
 @pytest.mark.parametrize(
@@ -74,7 +86,7 @@ def test_slip_in_force_at_a_refresh_is_refused(name, typed, _, other):
     [(name, each) for name, _, all_ in SLIPS if name != "backup-retention" for each in all_],
 )
 def test_suggested_spelling_is_accepted(name, spelling):
-    assert resolve({name: spelling}, PREVIOUS).prunes
+    assert resolve({name: spelling}, PREVIOUS).problems == ()
 
 
 @pytest.mark.parametrize(
@@ -90,37 +102,24 @@ def test_suggested_spelling_is_accepted(name, spelling):
     ids=str,
 )
 def test_deliberate_value_is_accepted(change):
-    assert resolve(change, PREVIOUS).problem == ""
+    assert resolve(change, PREVIOUS).problems == ()
 
 
 def test_age_is_compared_with_a_cron_schedule():
     change = {"backup-interval": "30 2 * * *", "backup-retention": "last=30 age=7d"}
-    assert "last=8" in resolve(change, PREVIOUS).problem
+    assert "last=8" in describe_problems(resolve(change, PREVIOUS))
 
 
 def test_number_of_revisions_never_becomes_hours():
     agreed = DEFAULTS | {"auto-compaction-mode": "revision", "auto-compaction-retention": "1000"}
     found = resolve({"auto-compaction-mode": "periodic"}, agreed)
-    assert found.problem and found.maintenance.keep_revisions == 1000
+    assert found.problems and found.maintenance.keep_revisions == 1000
 
 
 def test_bare_hours_in_force_and_their_correction_restart_nothing():
-    agreed = DEFAULTS | {"auto-compaction-retention": "1"}
-    refused, corrected = (resolve({"auto-compaction-retention": t}, agreed) for t in ("1", "1h"))
-    assert refused.problem and not corrected.problem
-    assert refused.fingerprint == corrected.fingerprint == Settings.parse(agreed).fingerprint
-
-
-@pytest.mark.parametrize("change", [{"port": 0}, {"backup-retention": "count=3"}], ids=str)
-def test_invalid_option_prunes_nothing(change):
-    assert not resolve(change, PREVIOUS).prunes
-
-
-def test_unknown_retention_rule_in_force_leaves_the_charm_working():
-    found = resolve({}, DEFAULTS | {"backup-retention": "count=3"})
-    assert "last" in found.problem and not found.prunes
-
-
-def test_misspelt_off_does_not_turn_a_new_drill_into_a_recovery():
-    with pytest.raises(SettingsError):
-        resolve({"backup-interval": "of"}, {})
+    agreed = DEFAULTS | {"auto-compaction-retention": "1000"}
+    refused, corrected = (
+        resolve({"auto-compaction-retention": text}, agreed) for text in ("1000", "1000h")
+    )
+    assert refused.problems and not corrected.problems
+    assert refused.fingerprint == corrected.fingerprint == Settings.load(agreed).fingerprint

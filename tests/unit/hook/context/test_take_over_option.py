@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from hook.context.settings import Settings, SettingsError
+from hook.context.settings import SettingsError
+from support import strict_options
 
 BOTH = ("https://10.0.0.1:2379", "https://10.0.0.2:2379")
 
@@ -22,7 +23,7 @@ BOTH = ("https://10.0.0.1:2379", "https://10.0.0.2:2379")
     ],
 )
 def test_urls_are_normalized(text: str, urls: tuple[str, ...]):
-    settings = Settings.parse({"take-over": text})
+    settings = strict_options.parse({"take-over": text})
     assert (settings.take_over, settings.policy.take_over) == (urls, bool(urls))
 
 
@@ -31,4 +32,4 @@ def test_urls_are_normalized(text: str, urls: tuple[str, ...]):
 )
 def test_unusable_url_is_rejected(text: str):
     with pytest.raises(SettingsError, match="take-over"):
-        Settings.parse({"take-over": text})
+        strict_options.parse({"take-over": text})

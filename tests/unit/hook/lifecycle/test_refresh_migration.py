@@ -9,6 +9,7 @@ from etcd.server import config as etcd_config
 from etcd.server import hiding, service
 from hook.lifecycle import migration
 from machine import apt, files, processes, procfs, systemd
+from support import fake_unit
 
 
 @pytest.fixture
@@ -87,5 +88,5 @@ def test_failed_step_does_not_stop_the_others(monkeypatch):
     monkeypatch.setattr(migration, "merge_keeper_files", fail)
     for name in ("record_listening_urls", "remove_hiding_units", "keep_signed_request"):
         monkeypatch.setattr(migration, name, lambda *_: done.append(True))
-    migration.run(bool, str)
+    migration.run(fake_unit.Peers(), {}, bool, str)
     assert len(done) == 3
