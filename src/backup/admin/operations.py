@@ -294,8 +294,9 @@ class Operations(msgspec.Struct, frozen=True):
         needed = expiry.plan_archive(found, time.time()).bases
         listing = structs.replace(points.listing, archive_bases=needed)
         problems = [found.denial] if found.mismatch == missing.CAUSE else []
-        if listing.newest and listing.newest.cluster_id in listing.reverted:
-            problems.append(reverted.describe(name, self.folder, listing.newest.cluster_id))
+        latest = choice.find(points, choice.Named("latest", sound=False))
+        if latest and latest.base.cluster_id in listing.reverted:
+            problems.append(reverted.describe(name, self.folder, latest.base.cluster_id))
         problems += [found.fork_message] if found.forked else []
         problems += filter(None, (expiry.describe_inherited(found), *listing.problems))
         copies = listing.without({m.id for m in listing.manifests} - (listing.copied or set()))
@@ -551,9 +552,11 @@ def _find_undeleted(found: Assessment, listing: Listing) -> frozenset[str]:
     The result is empty shortly after a backup, because pruning may still be in progress.
     """
     now = time.time()
-    if listing.newest is None or now - listing.time_of(listing.newest) < _PRUNING_TIME:
+    points = RecoveryPoints(listing)
+    newest = choice.find(points, choice.Newest(replay=False))
+    if newest is None or now - listing.time_of(newest.base) < _PRUNING_TIME:
         return frozenset()
-    return expiry.find_backups(structs.replace(found, points=RecoveryPoints(listing)), now)
+    return expiry.find_backups(structs.replace(found, points=points), now)
 
 
 def _check_owner(found: Assessment) -> None:

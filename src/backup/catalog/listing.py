@@ -222,10 +222,14 @@ class Listing(records.PartlyCompared, frozen=True, dict=True):
         """The backups that nothing casts doubt on, newest first."""
         return [m for m in self.manifests if not self.doubt(m)]
 
-    @property
+    @functools.cached_property
     def signed(self) -> list[Manifest]:
-        """The backups that this application signed, newest first."""
-        return [m for m in self.manifests if m.id in self.authentic]
+        """The backups that this application signed, newest first.
+
+        Each restore starts far above all earlier revisions, so this order needs no clock.
+        """
+        signed = (m for m in self.manifests if m.id in self.authentic)
+        return sorted(signed, key=lambda m: m.revision, reverse=True)
 
     @property
     def last_written(self) -> int:
@@ -247,36 +251,13 @@ class Listing(records.PartlyCompared, frozen=True, dict=True):
         )
 
     @property
-    def newest(self) -> Manifest | None:
-        """The newest backup."""
-        return self.manifests[0] if self.manifests else None
-
-    @property
-    def newest_verified(self) -> Manifest | None:
-        """The newest verified backup with a valid signature.
-
-        Unsigned manifests are ignored, because their verification time could be forged.
-        """
-        return next(filter(self._is_verified, self.signed), None)
-
-    @property
-    def newest_archive_verified(self) -> Manifest | None:
-        """The newest backup that the change archive has been verified against, or None.
-
-        That verification replays the archive onto the previous backup, and checks that the result
-        matches this backup exactly.
-        """
-        return next((m for m in self.manifests if m.archive_verified_at is not None), None)
-
-    @property
     def protected_backup(self) -> Manifest | None:
         """The backup that is never deleted, or None if no backup is verified.
 
         This is the newest verified backup that this application signed. If there is no such
         backup, it is the newest backup whose unsigned manifest says that it was verified.
         """
-        unsigned = filter(self._is_verified, self.own or self.manifests)
-        return self.newest_verified or next(unsigned, None)
+        return next(filter(self._is_verified, (*self.signed, *(self.own or self.manifests))), None)
 
     def _is_verified(self, manifest: Manifest) -> bool:
         return manifest.verified_at is not None and not self.doubt(manifest)

@@ -6,7 +6,7 @@ import datetime
 import json
 import re
 import secrets
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 from msgspec import structs
@@ -30,6 +30,14 @@ MAX_DURATION = 100 * 86400.0  # seconds; the longest plausible time to take a ba
 # Matches the name of a backup's snapshot or manifest, or of an unfinished upload. On stores that
 # can rename objects, rclone and `Remote.put` first upload to a name that ends in `.partial`.
 FILE = re.compile(rf"({ID.pattern})(\.db|\.db\.zst|\.db\.gz|\.json|\.[0-9a-z.]{{1,60}}\.partial)")
+
+
+class IdParts(NamedTuple):
+    """What a backup's ID says, even without its manifest. `time` is in `format_time`'s form."""
+
+    time: str
+    generation: int
+    revision: int
 
 
 class Manifest(msgspec.Struct, frozen=True):
@@ -253,6 +261,15 @@ def new_id(taken_at: float, generation: int, revision: int) -> str:
     """Return a backup ID: time, generation, revision, and six random digits for uniqueness."""
     utc = format_time(taken_at).replace("-", "").replace(":", "")
     return f"{utc}-g{generation}-r{revision}-{secrets.token_hex(3)}"
+
+
+def parse_id(backup_id: str) -> IdParts:
+    """Return what a backup ID says. Raise `ValueError` if it is malformed."""
+    if not ID.fullmatch(backup_id):
+        raise ValueError(f"{backup_id[:80]!r} is not a backup ID")
+    at, generation, revision, _ = backup_id.split("-")
+    time = f"{at[:4]}-{at[4:6]}-{at[6:11]}:{at[11:13]}:{at[13:]}"
+    return IdParts(time, int(generation[1:]), int(revision[1:]))
 
 
 def format_time(seconds: float) -> str:

@@ -193,7 +193,7 @@ def gone_at(listing: Listing) -> float:
     if not period and len(listing.manifests) > 1:
         newest, previous = map(listing.time_of, listing.manifests[:2])
         period = min(abs(newest - previous), _MAX_INTERVAL)
-    backup = listing.newest.duration if listing.newest else 0.0  # a backup delays the heartbeat
+    backup = listing.manifests[0].duration if listing.manifests else 0.0  # it delays the heartbeat
     wrote_at = listing.last_written
     if wrote_at > listing.listed_at + schedule.MAX_CLOCK_SKEW:  # The owner's clock may be fast.
         wrote_at = min(wrote_at, listing.store_time or wrote_at)
@@ -248,8 +248,8 @@ def _is_owner(
     if cluster in listing.cluster_ids:
         return False  # Another application signed the backups of the owner's cluster.
     # The owner's cluster was replaced before its first backup, so the newest backup decides.
-    if listing.newest:
-        return listing.newest.cluster_id in own
+    if listing.manifests:
+        return _last_writer(listing) in own
     # A damaged backup may be a namesake's, and may have a sound copy on the secondary remote.
     return not any(f"{each}.json" in listing.written_at for each in listing.stored_ids)
 
@@ -258,7 +258,12 @@ def _owner_cluster(listing: Listing) -> int:
     """Return the cluster ID of the folder's owner, or 0 if it is unknown."""
     if listing.owner is not None:
         return _parse_id(listing.owner.cluster_id)
-    return listing.newest.cluster_id if listing.newest and not listing.has_owner_file else 0
+    return 0 if listing.has_owner_file else _last_writer(listing)
+
+
+def _last_writer(listing: Listing) -> int:
+    """Return the ID of the last cluster that stored a backup, sound or not, or 0."""
+    return listing.manifests[0].cluster_id if listing.manifests else 0
 
 
 def _recorded_clusters(owner: FolderOwner | None) -> frozenset[int]:

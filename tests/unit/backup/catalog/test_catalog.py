@@ -13,8 +13,10 @@ from backup.admin.operations import select
 from backup.catalog import listing as backup_listing
 from backup.catalog import owner, repository
 from backup.catalog.listing import Listing
-from backup.catalog.manifest import Manifest
+from backup.catalog.manifest import Manifest, new_id, parse_id
 from backup.catalog.signing import Keys
+from backup.catalog.write_access import Claimant
+from backup.continuity.assessment import Stored, assess
 from backup.remote import error_map, lsjson
 from backup.remote.error_map import RemoteError
 from errors import BackupError
@@ -29,6 +31,24 @@ from unit.backup.sample_manifests import (
     signed_manifests,
     texts,
 )
+
+
+def trusted_verified(listing: Listing) -> Manifest | None:
+    return assess(Stored("here", listing), Claimant()).verified
+
+
+def test_backup_id_is_parsed():
+    assert parse_id(new_id(NOW, 3, 1200)) == ("2026-11-18T11:06:40Z", 3, 1200)
+    with pytest.raises(ValueError, match="not a backup ID"):
+        parse_id("20261118T110640Z-g3-r-abcdef")
+
+
+def test_latest_and_proven_agree_despite_a_wrong_clock():
+    """A restored cluster has higher revisions, even if its backup is dated earlier."""
+    replaced = manifest(revision=10, verified_at=NOW)
+    restored = manifest(revision=5000, cluster_id=2, verified_at=NOW)
+    listing = Listing((replaced, restored), authentic=frozenset({replaced.id, restored.id}))
+    assert select(listing, "latest") == select(listing, "proven") == restored
 
 
 def test_manifest_round_trip():
@@ -147,7 +167,7 @@ def test_listing_is_newest_first():
     listing = backup_listing.build_listing(entries(old, new), texts(old, new), NOW)
     assert listing.manifests == (new, old)
     assert listing.problems == ()
-    assert listing.newest == new and listing.newest_verified is None
+    assert listing.manifests[0] == new and listing.protected_backup is None
 
 
 def test_incomplete_backups_are_not_listed():
@@ -260,7 +280,7 @@ def test_only_signed_manifests_are_authentic():
     listing = backup_listing.build_listing(entries(ours, forged, others, old), found, NOW, KEYS)
     assert [m.id for m in listing.manifests] == [ours.id, forged.id, others.id, old.id]
     assert listing.authentic == {ours.id}
-    assert listing.manifests[1].verified_at and listing.newest_verified is None
+    assert listing.manifests[1].verified_at and trusted_verified(listing) is None
     assert (
         backup_listing.build_listing(entries(ours), signed_manifests(ours), NOW).authentic
         == frozenset()
@@ -276,8 +296,8 @@ def test_signed_verified_backup_is_preferred_to_newer_unsigned_backup():
     listing = backup_listing.build_listing(
         entries(ours, forged), signed_manifests(ours) | texts(forged), NOW, KEYS
     )
-    assert listing.newest == forged
-    assert listing.newest_verified == ours == select(listing, "proven")
+    assert listing.manifests[0] == forged
+    assert trusted_verified(listing) == ours == select(listing, "proven")
 
 
 def test_wrong_clock_is_reported_and_does_not_change_backup_order():
@@ -287,7 +307,7 @@ def test_wrong_clock_is_reported_and_does_not_change_backup_order():
         there = [lsjson.RemoteObject(e.name, e.size, modified) for e in entries(ahead)]
         there += entries(later)
         listing = backup_listing.build_listing(there, texts(ahead, later), NOW)
-        assert listing.newest == later == select(listing, "latest")
+        assert listing.manifests[0] == later == select(listing, "latest")
         assert [word in problem for problem in listing.problems] == [True]
         assert ahead.taken_by in listing.problems[0]
     there = [lsjson.RemoteObject(e.name, e.size, NOW - 3600) for e in entries(ahead)]
@@ -297,7 +317,7 @@ def test_wrong_clock_is_reported_and_does_not_change_backup_order():
 def test_backup_dated_in_the_future_sorts_as_oldest():
     ahead, now = manifest(NOW + 30 * 86400), manifest(NOW)
     there = [lsjson.RemoteObject(e.name, e.size, 0.0) for e in entries(ahead, now)]
-    assert backup_listing.build_listing(there, texts(ahead, now), NOW).newest == now
+    assert backup_listing.build_listing(there, texts(ahead, now), NOW).manifests[0] == now
 
 
 def test_backup_of_restored_cluster_is_newest_despite_lower_revision():
@@ -360,7 +380,7 @@ def test_verifying_deleted_backup_leaves_no_manifest():
         folder.update_manifest(replace(gone, verified_at=NOW))
     folder.update_manifest(replace(kept, verified_at=NOW))
     found = folder.read()
-    assert found.problems == () and found.newest_verified is None and found.protected_backup
+    assert found.problems == () and trusted_verified(found) is None and found.protected_backup
 
 
 def test_publish_is_atomic_when_connection_drops(
