@@ -142,6 +142,21 @@ class Assessment(msgspec.Struct, frozen=True, dict=True):
         plan = self.plan_newest(replay=False)
         return plan.base if plan else None
 
+    @property
+    def verified(self) -> Manifest | None:
+        """The backup that `proven` names, unless it may be forged or is of another history."""
+        plan = choice.find(self.points, choice.Named("proven"))
+        if plan is None or self.mismatch:
+            return None
+        is_trusted = plan.base.id in self.listing.authentic or not self.stored.has_keys
+        return plan.base if is_trusted else None
+
+    @property
+    def archive_verified(self) -> Manifest | None:
+        """The newest backup that replaying the archive onto the previous backup has reproduced."""
+        trusted = self.listing.signed if self.stored.has_keys else self.listing.manifests
+        return next((m for m in trusted if m.archive_verified_at is not None), None)
+
     def plan_newest(self, *, replay: bool = True) -> RebuildPlan | None:
         """Return the plan for the running cluster's newest data. See `current`."""
         wanted = choice.Newest(self.cluster_id, signed=self.stored.has_keys, replay=replay)

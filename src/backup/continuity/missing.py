@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from backup.catalog import manifest
 from machine import codec, state_file
 from machine.state_file import Durability, StateFile
 from values import juju_run
@@ -156,7 +157,7 @@ def _is_later(backup_id: str, other: str) -> bool:
     """Compare two backups by time and, because a clock may have been wrong, by revision."""
     if backup_id > other:
         return True
-    return int(backup_id.split("-")[2][1:]) >= int(other.split("-")[2][1:])
+    return manifest.parse_id(backup_id).revision >= manifest.parse_id(other).revision
 
 
 def describe(location: str, application: str) -> str:

@@ -22,9 +22,7 @@ def summarise(status: Status, found: Assessment, now: float) -> Status:
     def taken_at(backup: Manifest | None) -> float:
         return found.taken_at(backup, status.unit, now) if backup else 0.0
 
-    verified = listing.newest_verified if found.stored.has_keys else listing.protected_backup
-    if found.mismatch:
-        verified = None
+    verified = found.verified
     # A newer verified backup, from any unit, makes an earlier failure irrelevant.
     newer = verified is not None and verified.id != status.verified_id
     newer = newer and taken_at(verified) > status.verified_at
@@ -48,5 +46,5 @@ def summarise(status: Status, found: Assessment, now: float) -> Status:
         uncompared=verified is not None and verified.compared is False,
         verification_error="" if newer else status.verification_error,
         inconclusive_error="" if newer else status.inconclusive_error,
-        archive_verified_at=taken_at(listing.newest_archive_verified),
+        archive_verified_at=taken_at(found.archive_verified),
     )

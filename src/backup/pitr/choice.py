@@ -121,8 +121,7 @@ def _cut_after(points: RecoveryPoints, at: float) -> RecoveryPoints:
 
 def _list_sound(listing: Listing, wanted: Newest, damaged: Collection[str]) -> list[Manifest]:
     """Return the newest sound backup, followed by the earlier ones of the same cluster."""
-    # Each restore starts far above all earlier revisions, so one application's need no clock.
-    trusted = sorted(listing.signed, key=lambda each: each.revision, reverse=True)
+    trusted = listing.signed
     if not trusted and not wanted.signed:
         trusted = listing.own or listing.manifests
     backups = [

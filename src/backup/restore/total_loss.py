@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from msgspec import structs
 
+from backup.catalog import manifest
 from backup.catalog.listing import Listing
 from backup.pitr.choice import Newest
 from backup.remote import error_map
@@ -52,7 +53,7 @@ def check_no_newer_backup(listing: Listing, revision: int) -> None:
     Raises:
         RemoteError: there is such a backup.
     """
-    newer = [each for each in listing.unreadable if int(each.split("-")[2][1:]) > revision]
+    newer = [each for each in listing.unreadable if manifest.parse_id(each).revision > revision]
     if newer:
         raise RemoteError(
             error_map.Kind.OTHER,

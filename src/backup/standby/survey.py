@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from backup.catalog import manifest
 from backup.pitr import auth_history, choice
 from backup.pitr.recovery_points import RebuildPlan, RecoveryPoints
 from cluster.modes import promotion
@@ -101,7 +102,7 @@ class PrimarySurvey(msgspec.Struct, frozen=True):
         # An older backup can have a higher revision, if the primary has taken its folder over.
         later = itertools.takewhile(lambda m: m.id != newest.id, listing.manifests)
         unsigned = [m.revision for m in later if m.id not in listing.authentic]
-        unreadable = (int(name.split("-")[2][1:]) for name in listing.unreadable)
+        unreadable = (manifest.parse_id(name).revision for name in listing.unreadable)
         last = max((newest.revision, *unreadable, *(each.last for each in self.segments)))
         if max(unsigned, default=0) > max(last, point.revision):
             return "the newest backup is not signed by a key in the export. Export again"

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import datetime
 import pathlib
 from collections.abc import Generator, Mapping
 from typing import Any
@@ -13,6 +12,7 @@ from msgspec import structs
 
 import errors
 from backup.admin.restore_target import RestoreTarget
+from backup.catalog import manifest
 from backup.local.store import ID_PREFIX
 from backup.restore import client_keys, firewall
 from backup.restore.snapshot_file import VerifiedFile
@@ -150,10 +150,9 @@ def _file_notes(file: VerifiedFile, params: Mapping[str, Any]) -> tuple[str, ...
 
 def backup_time(backup_id: str) -> str:
     """Return the time at the start of a backup's ID in RFC 3339 form."""
-    digits = backup_id.removeprefix(ID_PREFIX).partition("-")[0]
     with contextlib.suppress(ValueError):
-        return f"{datetime.datetime.strptime(digits, '%Y%m%dT%H%M%S%z'):%Y-%m-%dT%H:%M:%SZ}"
-    return digits
+        return manifest.parse_id(backup_id.removeprefix(ID_PREFIX)).time
+    return ""
 
 
 # These checks stop a restore, before it acts, that would lose data which the operator did not

@@ -149,7 +149,7 @@ class RestoreSources:
             )
         if not listing.manifests:
             return None, ""
-        if settings.recover_total_loss and listing.newest_verified is not None:
+        if settings.recover_total_loss and listing.protected_backup in listing.signed:
             try:
                 return self._choose_recovery(found), ""
             except (errors.BackupError, RemoteError, errors.ArchiveError) as error:

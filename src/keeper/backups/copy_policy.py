@@ -16,7 +16,7 @@ from msgspec import structs
 from backup import secondary
 from backup.continuity import expiry, forks, missing, reverted
 from backup.continuity.assessment import Assessment, assess
-from backup.pitr import archive
+from backup.pitr import archive, choice
 from backup.pitr.recovery_points import RecoveryPoints
 from keeper.backups.status import CopyStatus
 
@@ -161,7 +161,8 @@ def describe(
 ) -> CopyStatus:
     """Return the result of a round. `reached` is `CopyStatus.changes_copied_at`."""
     listing = copies.listing
-    copied_at = listing.time_of(listing.newest) if listing.newest else 0.0
+    newest = choice.find(copies.points, choice.Newest(replay=False))
+    copied_at = listing.time_of(newest.base) if newest else 0.0
     # The operator cannot replace a damaged copy that is locked, perhaps for years. Its error would
     # hide later ones, so it ends when a newer backup has a copy.
     reported = (m for m in lacking if m.id not in listing.stored_ids or m.taken_at >= copied_at)

@@ -400,10 +400,7 @@ def test_hash_check_rejects_tampered_segment(scene, tmp_path):
     unit.begin(base)
     last = scene.write_until_hashed(unit)
     proven = unit.prove(scene.back_up())
-    assert (
-        proven.archive_verified_at
-        and scene.own.recovery_points().listing.newest_archive_verified == proven
-    )
+    assert proven.archive_verified_at and scene.own.assess().archive_verified == proven
     plan = scene.own.recovery_points().plan_roll_forward(last, base.cluster_id)
     assert plan and scene.restored(plan)[b"/written"][0] == value
     recorded = scene.own.archive()

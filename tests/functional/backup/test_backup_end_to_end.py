@@ -99,8 +99,8 @@ def test_backup_is_listed_fetched_and_verified(etcd, any_remote, tmp_path):
     assert found.keys == keys >= 300
     assert not (tmp_path / "proof").exists()
     backups.update_manifest(found.record(manifest, time.time()))
-    assert backups.read().newest_verified.id == manifest.id
-    assert backups.read().newest_verified.keys == keys
+    assert backups.read().protected_backup.id == manifest.id
+    assert backups.read().protected_backup.keys == keys
 
 
 @pytest.mark.slow

@@ -119,7 +119,7 @@ def test_retention_deletes_old_backups(unit, etcd, remote):
         seen.add(unit.until(lambda s: s.newest and s.newest not in seen).newest)
     listing = Catalog(remote, "here").read()
     assert len(listing.manifests) == 2 and listing.problems == ()
-    assert listing.newest.id == max(seen)
+    assert listing.manifests[0].id == max(seen)
 
 
 def test_backup_to_broken_remote_is_retried_and_triggers_hook(unit, etcd, tmp_path, monkeypatch):
@@ -273,9 +273,9 @@ def test_verification_keeps_signatures_and_signs_no_unsigned_manifest(unit, remo
         "verification must not sign an unsigned manifest"
     )
     listing = Catalog(remote, "here", keys=keys).read()
-    assert listing.newest_verified is not None and listing.authentic == {status.verified_id}
+    assert listing.protected_backup is not None and listing.authentic == {status.verified_id}
     other = Catalog(remote, "here", keys=Keys().rotated(time.time())).read()
-    assert other.newest_verified is None and other.manifests == listing.manifests
+    assert not other.signed and other.manifests == listing.manifests
 
 
 @pytest.mark.parametrize(

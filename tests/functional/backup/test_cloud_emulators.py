@@ -103,7 +103,7 @@ def test_example_backs_up_verifies_archives_and_restores(
             site.online.put(key, value)
         backup = site.back_up()
         site.operations.verify(backup.id)
-        assert site.catalog.read().newest_verified.id == backup.id
+        assert site.catalog.read().protected_backup.id == backup.id
         site.start_archiver(backup)
         revision = site.online.put("/archived", "later")
         site.wait_archived(revision)

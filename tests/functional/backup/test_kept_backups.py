@@ -79,7 +79,7 @@ def test_heir_keeps_the_inherited_retention_until_it_is_changed(
     old = deploy(etcd, 0, Keys().rotated(1.0), retention="last=4")
     inherited = back_up(old, etcd, 4)
     old.keeper.close()
-    source = read(old).newest
+    source = read(old).manifests[0]
     member = restore(source)
     options = {"retention": "last=1", "restored_from": f"{source.cluster_id:x}"}
     heir = deploy(member, 1, Keys().rotated(2.0), **options)
@@ -94,7 +94,7 @@ def test_restore_expires_no_backup_of_the_replaced_cluster(etcd, deploy, restore
     before = deploy(etcd, 0, keys, retention="daily=7 weekly=4 monthly=12")
     (good,) = back_up(before, etcd)
     before.keeper.close()
-    member = restore(read(before).newest)
+    member = restore(read(before).manifests[0])
     after = deploy(member, 1, keys, retention=before.config.retention, generation=2)
 
     assert back_up(after, member, 2)[1:] == [good]

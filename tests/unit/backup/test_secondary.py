@@ -81,7 +81,7 @@ def test_copies_on_secondary_are_used_when_primary_is_empty():
     pin = {two.id: pins.BackupPin("why", "etcd/0", NOW)}
     copied = replace(listed(one, two), pins=pin)
     found = secondary.read(Folder(Listing(())), Folder(copied))
-    assert found.newest_verified == one and found.pins == pin
+    assert found.protected_backup == one and found.pins == pin
 
 
 class UnmountedStore(memory_store.Store):

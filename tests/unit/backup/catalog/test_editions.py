@@ -75,7 +75,7 @@ def test_edition_changes_only_the_verification_and_must_be_signed(store):
     backup = memory_store.add(store, 0, 5, KEYS, verified_at=None)
     catalog.update_manifest(replace(backup, verified_at=1.0, sha256="0" * 64))
     memory_store.folder(store).update_manifest(replace(backup, damage="forged"))
-    found = catalog.read().newest_verified
+    found = catalog.read().protected_backup
     assert (found.verified_at, found.sha256, found.damage) == (1.0, backup.sha256, "")
 
 

@@ -23,7 +23,7 @@ def listed(*found, **fields) -> Listing:
 
 
 def assessed(listing, *, has_keys=True, **options):
-    cluster_id = listing.newest.cluster_id if listing.newest else ONE.cluster_id
+    cluster_id = listing.manifests[0].cluster_id if listing.manifests else ONE.cluster_id
     claimant = keeper_config.build(**options).claimant
     return assess(Stored("here", listing, has_keys=has_keys), claimant, cluster_id)
 

@@ -44,8 +44,8 @@ def test_recovery_ignores_forged_backup(unit):
     forged = forge(unit.store)
     unit.advance(120)
     found = memory_store.folder(unit.store, KEYS).read()
-    assert found.newest == forged and found.newest_verified is not None
-    assert found.newest_verified.id == ours.id and found.authentic == {ours.id}
+    assert found.manifests[0] == forged and found.protected_backup is not None
+    assert found.protected_backup.id == ours.id and found.authentic == {ours.id}
 
 
 def test_forged_backup_does_not_replace_scheduled_backup(unit):

@@ -25,7 +25,7 @@ def test_idle_cluster_archive_stays_verified(store, tmp_path):
     config = keeper_config.build(folder=tmp_path, archive_interval=10.0)
     found = verifier.verify_archive(config, store, folder, folder.read(), newest)
     assert found.archive_verified_at and before.archive_verified_at
-    assert folder.read().newest_archive_verified == found
+    assert found in folder.read().manifests
 
 
 def test_archive_with_gap_is_not_verified(store, tmp_path):
