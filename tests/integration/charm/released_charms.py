@@ -38,7 +38,7 @@ _UNIT_IS_CURRENT = (
 )
 
 
-def pack(commit: str, current: pathlib.Path) -> pathlib.Path:
+def pack(commit: str, current: pathlib.Path, *, own_build: bool = False) -> pathlib.Path:
     """Return a charm with the sources and metadata of `commit`, cached under build/.
 
     The Python packages and `dispatch` are taken from the current charm, which saves a run of
@@ -48,6 +48,8 @@ def pack(commit: str, current: pathlib.Path) -> pathlib.Path:
     Args:
         commit: a commit of this repository, usually one of `RELEASED`.
         current: the packed charm of the working tree.
+        own_build: build etcd as the commit did, even if it has the current version. The binary may
+            then differ from the current one, so that a refresh restarts the members.
     """
     git = ["git", "-c", f"safe.directory={ROOT}", "-C", str(ROOT)]
     found = subprocess.run([*git, "cat-file", "-e", commit], check=False, capture_output=True)
@@ -56,10 +58,14 @@ def pack(commit: str, current: pathlib.Path) -> pathlib.Path:
     with zipfile.ZipFile(current) as base:
         left_out = (*_FROM_COMMIT, "releases", sbom.FILE)
         shared = [e for e in base.infolist() if e.filename.split("/")[0] not in left_out]
+        name = f"etcd-{commit}{'+own' if own_build else ''}"
+        shares_etcd = not own_build and _pins_current_etcd(git, commit)
+        if shares_etcd:
+            shared += [e for e in base.infolist() if e.filename.startswith("releases/")]
         # manifest.yaml holds the time of packing, so it would defeat the cache.
         contents = sorted((e.filename, e.CRC) for e in shared if e.filename != "manifest.yaml")
         digest = hashlib.sha256(repr(contents).encode()).hexdigest()[:12]
-        target = CACHE / f"etcd-{commit}-{digest}.charm"
+        target = CACHE / f"{name}-{digest}.charm"
         if target.exists():
             return target
         command = [*git, "archive", commit, *_FROM_COMMIT]
@@ -70,11 +76,18 @@ def pack(commit: str, current: pathlib.Path) -> pathlib.Path:
             for entry in shared:
                 charm.writestr(entry, base.read(entry), compresslevel=1)
             _add_sources(charm, sources)
-            _add_etcd(charm, git, commit)
+            if not shares_etcd:
+                _add_etcd(charm, git, commit)
     partial.replace(target)
-    for outdated in set(CACHE.glob(f"etcd-{commit}-*.charm")) - {target}:
+    for outdated in set(CACHE.glob(f"{name}-*.charm")) - {target}:
         outdated.unlink(missing_ok=True)
     return target
+
+
+def _pins_current_etcd(git: list[str], commit: str) -> bool:
+    command = [*git, "show", f"{commit}:requirements/etcd/3.6/go.mod"]
+    pins = subprocess.run(command, check=False, capture_output=True, text=True).stdout
+    return f"{releases.MODULES['etcd']} v{releases.pinned('3.6')} " in pins
 
 
 def _add_sources(charm: zipfile.ZipFile, sources: bytes) -> None:
