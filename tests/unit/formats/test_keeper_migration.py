@@ -15,7 +15,7 @@ from backup.keeper_files import INPUTS, SECRETS
 from hook.lifecycle import migration, removal
 from machine import files, processes
 from support import state_files
-from unit.formats.stored_samples import SAMPLES, assert_kept, load, migrate, samples
+from unit.formats.stored_samples import SAMPLES, assert_kept, load, migrate, rewrite, samples
 
 SAMPLE_OF = {
     "maintenance.json": "maintenance-instructions.json",
@@ -172,3 +172,9 @@ def test_damaged_inputs_do_not_cost_the_secrets(machine):
     INPUTS.path.write_text("{")
     migration.merge_keeper_files()
     assert SECRETS.load() == before
+
+
+@samples("keeper-inputs.json", "keeper-secrets.json")
+def test_merged_files_are_read_back(path):
+    file = INPUTS if path.name == "keeper-inputs.json" else SECRETS
+    assert_kept(load(path), json.loads(rewrite(file, path)))

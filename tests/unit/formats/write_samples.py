@@ -24,6 +24,7 @@ import tempfile
 import unittest.mock
 from typing import Any
 
+import added_in_1ae645d2
 import added_in_6c38938e
 import added_in_6d034506
 import added_in_68350faf
@@ -545,6 +546,7 @@ WRITERS = {
     "6d034506": write_6d034506,
     "68350faf": write_68350faf,
     "f747e0ea": added_in_f747e0ea.save_files,
+    "1ae645d2": added_in_1ae645d2.save_files,
 }
 
 if __name__ == "__main__":
