@@ -3,6 +3,8 @@
 It keeps the objects in memory, checks no signature, and lists them as S3 does, in pages of 1,000.
 """
 
+from __future__ import annotations  # `week_archive` runs this on a unit.
+
 import collections
 import contextlib
 import email.utils
@@ -32,8 +34,8 @@ class Store(http.server.ThreadingHTTPServer):
 
     request_queue_size = 64
 
-    def __init__(self) -> None:
-        super().__init__(("127.0.0.1", 0), _Handler)
+    def __init__(self, port: int = 0) -> None:
+        super().__init__(("127.0.0.1", port), _Handler)
         self.objects: dict[str, tuple[bytes, float]] = {}
         self.totals = collections.Counter[str]()
         self.lock = threading.Lock()
@@ -102,9 +104,9 @@ class _Handler(http.server.BaseHTTPRequestHandler):
 
 
 @contextlib.contextmanager
-def serve() -> Iterator[Store]:
-    """Run the server."""
-    with Store() as store:
+def serve(port: int = 0) -> Iterator[Store]:
+    """Run the server, by default on a free port."""
+    with Store(port) as store:
         threading.Thread(target=store.serve_forever, daemon=True).start()
         try:
             yield store

@@ -1,7 +1,7 @@
 """Compare the cluster with an earlier point in time, for `diff-backup` and `undelete`.
 
-A temporary etcd on loopback serves the earlier data. Both sides are read in key order, so memory
-use does not depend on the number of keys.
+The cluster itself serves the earlier data if it still has it, or else a temporary etcd. Both
+sides are read in key order, so memory use does not depend on the number of keys.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ import errno
 import json
 import os
 import pathlib
-from collections.abc import Generator, Iterable, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator
 from typing import NamedTuple, TextIO
 
 import msgspec
@@ -24,7 +24,7 @@ from backup.admin import operations
 from backup.admin.chooser import Chooser
 from backup.admin.restore_target import RestoreTarget
 from backup.restore import snapshot_file
-from etcd.client import responses
+from etcd.client import bulk, responses
 from etcd.client.api import Client
 from etcd.storage import bbolt_writer
 from machine import files
@@ -84,8 +84,8 @@ def serve_point(
 @contextlib.contextmanager
 def read_file(
     path: pathlib.Path, workdir: pathlib.Path, prefix: str
-) -> Generator[tuple[int, Iterator[responses.KeyValue]]]:
-    """Yield a snapshot file's revision and an iterator over its keys, in key order.
+) -> Generator[tuple[int, Iterator[bytes]]]:
+    """Yield a snapshot file's revision and an iterator over its rows, in key order.
 
     The keys are read from a temporary etcd that serves the snapshot on loopback.
 
@@ -108,35 +108,51 @@ def read_file(
             # The restore into the temporary etcd requires a hash.
             bbolt_writer.append_hash(copy.path)
         with verify.serve_snapshot(copy.path, folder / "past") as client:
-            yield (
-                info.revision,
-                client.iter_prefix(prefix, verify.served_revision(client, info.revision)),
-            )
+            served = verify.served_revision(client, info.revision)
+            yield info.revision, bulk.iter_rows(client.transport, prefix.encode(), served)
 
 
 def differences(
-    then: Iterable[responses.KeyValue], now: Iterable[responses.KeyValue]
+    then: Iterable[responses.KeyValue], now: Iterable[responses.KeyValue], *, leases: bool = False
 ) -> Iterator[Difference]:
     """Yield the keys that were added, changed or deleted, in key order.
 
-    `then` holds the earlier entries and `now` the later ones. Both must be in key order.
+    `then` holds the earlier entries and `now` the later ones. Both must be in key order. With
+    `leases`, a key also counts as changed if only its lease differs.
     """
-    old = iter(then)
-    new = iter(now)
-    before = next(old, None)
-    after = next(new, None)
-    while before or after:
-        if before and (after is None or before.key < after.key):
-            yield Difference(before.key, before, None)
-            before = next(old, None)
-        elif after and (before is None or after.key < before.key):
-            yield Difference(after.key, None, after)
-            after = next(new, None)
-        elif before and after:
-            if before.value != after.value:
+    return _compare(iter(then), iter(now), lambda entry: entry, leases)
+
+
+def row_differences(then: Iterable[bytes], now: Iterable[bytes]) -> Iterator[Difference]:
+    """Return `differences` for results of `bulk.iter_rows`. Equal rows are not decoded."""
+    return _compare(iter(then), iter(now), bulk.decode_row, False)
+
+
+def _compare[T](
+    then: Iterator[T], now: Iterator[T], decode: Callable[[T], responses.KeyValue], leases: bool
+) -> Iterator[Difference]:
+    old = next(then, None)
+    new = next(now, None)
+    while old is not None or new is not None:
+        if old != new:
+            before = None if old is None else decode(old)
+            after = None if new is None else decode(new)
+            if before and (after is None or before.key < after.key):
+                yield Difference(before.key, before, None)
+                old = next(then, None)
+                continue
+            if after and (before is None or after.key < before.key):
+                yield Difference(after.key, None, after)
+                new = next(now, None)
+                continue
+            if before and after and _is_changed(before, after, leases):
                 yield Difference(before.key, before, after)
-            before = next(old, None)
-            after = next(new, None)
+        old = next(then, None)
+        new = next(now, None)
+
+
+def _is_changed(before: responses.KeyValue, after: responses.KeyValue, leases: bool) -> bool:
+    return before.value != after.value or (leases and before.lease != after.lease)
 
 
 def summarise(found: Iterable[Difference], count: int, path: str = "") -> DiffSummary:

@@ -287,6 +287,10 @@ class Operations(msgspec.Struct, frozen=True):
             problems = (self.describe_empty(cluster_name), *problems)
         return structs.replace(points, listing=structs.replace(listing, problems=problems))
 
+    def listing_once(self) -> Operations:
+        """Return these operations for a command that only reads, and needs the points twice."""
+        return _ListedOnce(**structs.asdict(self))
+
     def _add_problems(self, found: Assessment) -> RecoveryPoints:
         """Return the recovery points, with what retention and the assessment have to report."""
         points = found.points
@@ -544,6 +548,18 @@ class Operations(msgspec.Struct, frozen=True):
         """Return a cluster's folder. The defaults are the primary remote and this cluster."""
         folder = resolve_folder(self.folder, cluster_name)
         return Catalog(remote or self.require_remote(), folder, keys=self.keys)
+
+
+class _ListedOnce(Operations, frozen=True, dict=True):
+    """Operations that keep their recovery points, because reading a week's takes seconds."""
+
+    @functools.cached_property
+    def _own_points(self) -> RecoveryPoints:
+        return super().recovery_points()
+
+    def recovery_points(self, cluster_name: str = "") -> RecoveryPoints:
+        """See `Operations`."""
+        return super().recovery_points(cluster_name) if cluster_name else self._own_points
 
 
 def _find_undeleted(found: Assessment, listing: Listing) -> frozenset[str]:

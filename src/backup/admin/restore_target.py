@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Generator
 
     from backup.continuity.left_out import Newer
+    from backup.pitr.archive import Segment
 
 _UNCHANGED = ". Nothing was changed"
 
@@ -89,6 +90,21 @@ class RestoreTarget(msgspec.Struct, frozen=True):
         """Return whether this application signed the backup and all segments that are used."""
         signed = self.plan.base.id in self.found.listing.authentic
         return signed and all(segment.is_authentic(keys) for segment in self.plan.segments)
+
+
+class RecentChanges(msgspec.Struct, frozen=True):
+    """The last changes in the archive, and how current they are.
+
+    Attributes:
+        changes: oldest first.
+        last: the last segment of the running cluster, or else of the newest one. None if the
+            archive has none.
+        later_revisions: how many revisions the cluster has after `last`, or None if unknown.
+    """
+
+    changes: tuple[ArchivedChange, ...]
+    last: Segment | None = None
+    later_revisions: int | None = None
 
 
 def choose_local(
@@ -181,7 +197,7 @@ def preview(
 
 def history(
     backups: operations.Operations, prefix: str, since: str, count: int, cluster_name: str = ""
-) -> tuple[ArchivedChange, ...]:
+) -> RecentChanges:
     """Return the last `count` changes to keys that start with `prefix`.
 
     `since` is a time as the operator typed it; earlier changes are ignored. For
@@ -190,7 +206,20 @@ def history(
     with as_backup_error():
         at = pitr_history.parse_time(since, time.time())
         with _needing_archive(backups), open_history(backups, cluster_name) as records:
-            return records.recent_changes(prefix.encode(), at, count)
+            changes = records.recent_changes(prefix.encode(), at, count)
+    timelines = records.points.timelines
+    cluster_id, revision = (0, 0) if cluster_name else _ask_position(backups)
+    segments = timelines.get(cluster_id or next(reversed(timelines), 0), ())
+    last = max(segments, key=lambda each: (each.last, each.ended), default=None)
+    later = max(revision - last.last, 0) if last and cluster_id else None
+    return RecentChanges(changes, last, later)
+
+
+def _ask_position(backups: operations.Operations) -> tuple[int, int]:
+    """Return the running cluster's ID and revision, or zeros if it does not respond."""
+    with contextlib.suppress(errors.EtcdError), backups.cluster.client() as client:
+        return client.members(linearizable=False).cluster_id, client.revision()
+    return 0, 0
 
 
 @contextlib.contextmanager

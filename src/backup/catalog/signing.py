@@ -86,7 +86,7 @@ class Keys(msgspec.Struct, frozen=True):
             return dict(document)
         key = self._signing_key(now)
         named = {**document, _KEY_FIELD: key.name}
-        return {**named, _SIGNATURE_FIELD: _hmac(key, kind, named)}
+        return {**named, _SIGNATURE_FIELD: _hmac(key, kind, canonical(named))}
 
     def _signing_key(self, now: float) -> Key:
         active = [key for key in self.keys if now - key.made_at >= ACTIVATION_DELAY]
@@ -102,23 +102,29 @@ class Keys(msgspec.Struct, frozen=True):
             return False
         named = {name: value for name, value in document.items() if name != _SIGNATURE_FIELD}
         matching = (key for key in self.keys if key.name == document.get(_KEY_FIELD))
-        return any(hmac.compare_digest(_hmac(key, kind, named), signature) for key in matching)
+        text = canonical(named)
+        return any(hmac.compare_digest(_hmac(key, kind, text), signature) for key in matching)
 
-    def short_signature(self, kind: str, document: Mapping[str, Any], now: float) -> str:
+    def short_signature(self, kind: str, text: str, now: float) -> str:
         """Sign a document, and return `<signing key name>-<shortened HMAC>` for a file name.
 
-        Return "" if there are no keys. The arguments are as for `sign`.
+        `text` is the document's `canonical` form. Return "" if there are no keys. The other
+        arguments are as for `sign`.
         """
         if not self.keys:
             return ""
         key = self._signing_key(now)
-        return f"{key.name}-{_hmac(key, kind, document)[:_SHORT_DIGITS]}"
+        return f"{key.name}-{_hmac(key, kind, text)[:_SHORT_DIGITS]}"
 
-    def verify_short(self, kind: str, document: Mapping[str, Any], signature: str) -> bool:
-        """Return whether `signature` is a valid result of `short_signature` for the document."""
-        matching = (key for key in self.keys if signature.startswith(f"{key.name}-"))
-        given = (f"{key.name}-{_hmac(key, kind, document)[:_SHORT_DIGITS]}" for key in matching)
-        return any(hmac.compare_digest(each, signature) for each in given)
+    def verify_short(self, kind: str, text: str, signature: str) -> bool:
+        """Return whether `signature` is a valid result of `short_signature` for the text."""
+        name, _, digits = signature.rpartition("-")
+        for key in self.keys:
+            if key.name == name and hmac.compare_digest(
+                _hmac(key, kind, text)[:_SHORT_DIGITS], digits
+            ):
+                return True
+        return False
 
     def to_json(self) -> str:
         """Return the keys with their secrets. Store this only in a Juju secret or a 0600 file."""
@@ -144,15 +150,9 @@ FORMS = {"value": codec.Form(re.compile("([0-9a-f]{2}){1,64}"))}
 _STORED = codec.Codec(Key, FORMS)
 
 
-_CANONICAL = json.JSONEncoder(  # built once: an archive may have 100,000 signatures to check
-    sort_keys=True, separators=(",", ":"), ensure_ascii=True, allow_nan=False
-)
-
-
-def _hmac(key: Key, kind: str, document: Mapping[str, Any]) -> str:
-    """Return the HMAC-SHA256 (RFC 2104) of the kind and the canonical form of the document."""
-    message = f"{kind}\n{canonical(document)}".encode()
-    return hmac.digest(bytes.fromhex(key.value), message, "sha256").hex()
+def _hmac(key: Key, kind: str, text: str) -> str:
+    """Return the HMAC-SHA256 (RFC 2104) of the kind and the `canonical` text of a document."""
+    return hmac.digest(bytes.fromhex(key.value), f"{kind}\n{text}".encode(), "sha256").hex()
 
 
 def read_signer(document: Mapping[str, Any]) -> str:
@@ -163,4 +163,4 @@ def read_signer(document: Mapping[str, Any]) -> str:
 
 def canonical(document: Mapping[str, Any]) -> str:
     """Return canonical JSON: sorted keys, no white space, ASCII, and Python's number format."""
-    return _CANONICAL.encode(document)
+    return json.dumps(document, sort_keys=True, separators=(",", ":"), allow_nan=False)

@@ -46,8 +46,8 @@ _BATCH = 1000  # segments per delete; with more, rclone would load the folder's 
 _LARGEST = 512 << 20  # bytes per segment; usually under 16 MiB, but one write can be 256 MiB
 _BROKEN = (error_map.Kind.LOST, error_map.Kind.CORRUPT, error_map.Kind.OTHER)
 _NAME = re.compile(
-    r"([0-9a-f]{1,16})/([0-9]{16})-([0-9]{16})-([0-9]{13})-([0-9]{13})-([0-9a-f]{32})-([0-9a-f-]*)"
-    r"\.seg"
+    r"(0|[1-9a-f][0-9a-f]{0,15})/([0-9]{16})-([0-9]{16})-([0-9]{13})-([0-9]{13})-([0-9a-f]{32})-"
+    r"([0-9a-f-]*)\.seg"
 )
 _PART = re.compile(r"[0-9a-f]{1,16}/[0-9a-z.-]{1,255}\.partial")  # rclone shortens long names
 
@@ -68,7 +68,7 @@ class Place(enum.Enum):
     BOTH = "both"
 
 
-class Segment(records.PartlyCompared, frozen=True):
+class Segment(records.PartlyCompared, frozen=True, gc=False):
     """The metadata of a segment: an archive file with the changes of a range of revisions.
 
     The metadata is taken from the file's name and from the remote's listing.
@@ -100,6 +100,10 @@ class Segment(records.PartlyCompared, frozen=True):
     stored: float = 0.0
     place: Place = Place.PRIMARY
 
+    def __hash__(self) -> int:
+        """Return a hash. The inherited method is too slow for a week of segments."""
+        return hash((self.last, self.ended, self.digest))
+
     @property
     def name(self) -> str:
         """The path inside the archive's folder. Paths sort by revision."""
@@ -127,8 +131,8 @@ class Segment(records.PartlyCompared, frozen=True):
 
     @property
     def _stem(self) -> str:
-        began, ended = (round(at * 1000) for at in (self.began, self.ended))
-        return f"{self.first:016}-{self.last:016}-{began:013}-{ended:013}-{self.digest}"
+        numbers = self.first, self.last, round(self.began * 1000), round(self.ended * 1000)
+        return "%016d-%016d-%013d-%013d-" % numbers + self.digest  # noqa: UP031 - twice as fast
 
     @classmethod
     def parse(cls, name: str, size: int = 0, stored: float = 0.0) -> Segment | None:
@@ -136,14 +140,19 @@ class Segment(records.PartlyCompared, frozen=True):
         match = _NAME.fullmatch(name)
         if not match:
             return None
-        cluster_id = int(match[1], 16)
-        first = int(match[2])
-        last = int(match[3])
-        if not 0 < first <= last + 1:
-            return None
-        began = int(match[4]) / 1000
-        ended = int(match[5]) / 1000
-        return cls(cluster_id, first, last, began, ended, match[6], match[7], size, stored)
+        cluster, first, last, began, ended, digest, signature = match.groups()
+        found = cls(
+            int(cluster, 16),
+            int(first),
+            int(last),
+            int(began) / 1000,
+            int(ended) / 1000,
+            digest,
+            signature,
+            size,
+            stored,
+        )
+        return found if 0 < found.first <= found.last + 1 else None
 
     def signed(self, keys: Keys, now: float) -> Segment:
         """Return a copy of this segment whose file name includes the application's signature.
@@ -162,8 +171,9 @@ class Segment(records.PartlyCompared, frozen=True):
         return path.is_file() and snapshot_hash.digest(path).sha256.startswith(self.digest)
 
     @property
-    def _document(self) -> dict[str, str]:
-        return {"cluster": f"{self.cluster_id:x}", "told": self._stem}
+    def _document(self) -> str:
+        """The signed document in the form of `signing.canonical`, which is slow for a week's."""
+        return f'{{"cluster":"{self.cluster_id:x}","told":"{self._stem}"}}'
 
 
 class Archive:
@@ -204,10 +214,11 @@ class Archive:
         found = listed.segments()
         if self._copy:
             try:
-                found = merge_segments(found, _list_segments(self._copy, subfolder).segments())
+                copied = _list_segments(self._copy, subfolder).segments()
+                found = sorted(merge_segments(found, copied), key=lambda each: each.name)
             except RemoteError as error:
                 log.warning("Cannot list the archive on the secondary remote: %s", error)
-        return trusted_segments(sorted(found, key=lambda each: each.name), self._keys)
+        return trusted_segments(found, self._keys)
 
     def is_intact(self, segment: Segment, path: pathlib.Path) -> bool:
         """Download a segment to the new file `path`, and return whether its checksum matches.
@@ -346,9 +357,10 @@ def trusted_segments(segments: Sequence[Segment], keys: Keys | None) -> tuple[Se
       segment, because that cluster was then a predecessor.
     - If this application has signed no segment, all segments are trusted.
     """
-    ours = {segment for segment in segments if keys and segment.is_authentic(keys)}
-    if not ours:
+    signed = [segment for segment in segments if segment.is_authentic(keys)] if keys else []
+    if len(signed) in (0, len(segments)):
         return tuple(segments)
+    ours = set(signed)
     clusters = {segment.cluster_id for segment in ours}
     began = dict[int, float]()
     for segment in sorted(segments, key=lambda s: s.sort_key):
@@ -389,7 +401,7 @@ class _BoundedListing:
 
     def __init__(self, subfolder: str) -> None:
         self._prefix = f"{subfolder}/" if subfolder else ""
-        self._segments: list[Segment] = []
+        self._segments: dict[str, Segment] = {}  # by name
         self._partial: list[tuple[str, float]] = []  # name, and when it was stored
         self._store_clock = 0.0
         self.skipped = 0
@@ -397,18 +409,19 @@ class _BoundedListing:
     def add(self, entry: lsjson.RemoteObject) -> None:
         """Add an object from the listing. Ignore oversized segments, which could fill the disk."""
         name = self._prefix + entry.name
-        self._store_clock = max(self._store_clock, entry.modified)
+        if entry.modified > self._store_clock:
+            self._store_clock = entry.modified
         if entry.size <= _LARGEST and (segment := Segment.parse(name, entry.size, entry.modified)):
-            self._segments.append(segment)
+            self._segments.setdefault(name, segment)
             if len(self._segments) >= NEWEST_LISTED + 2 * OLDEST_LISTED:
                 self._trim()
         elif _PART.fullmatch(name) and len(self._partial) < OLDEST_LISTED:
             self._partial.append((name, entry.modified))
 
     def segments(self) -> list[Segment]:
-        """Return the collected segments."""
+        """Return the collected segments, sorted by name."""
         self._trim()
-        return list(dict.fromkeys(self._segments))
+        return [self._segments[name] for name in sorted(self._segments)]
 
     def leftovers(self) -> tuple[str, ...]:
         """Return the names of unfinished uploads that are over a day old by the store's clock."""
@@ -418,8 +431,9 @@ class _BoundedListing:
     def _trim(self) -> None:
         excess = len(self._segments) - NEWEST_LISTED - OLDEST_LISTED
         if excess > 0:
-            self._segments.sort(key=lambda segment: (segment.ended, segment.last))
-            del self._segments[OLDEST_LISTED : OLDEST_LISTED + excess]
+            by_age = sorted(self._segments.items(), key=lambda item: (item[1].ended, item[1].last))
+            del by_age[OLDEST_LISTED : OLDEST_LISTED + excess]
+            self._segments = dict(by_age)
             self.skipped += excess
 
 

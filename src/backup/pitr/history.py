@@ -18,7 +18,10 @@ from etcd.changelog import events, segment
 from values import times
 from values.invalid import InvalidValueError, quote
 
-_AT_ONCE = 50  # segments downloaded at a time
+_BATCH_SEGMENTS = 500  # the most that one download has
+_BATCH_BYTES = 64 << 20  # a download takes no further segment once it has this size
+_GROWTH = 8  # each download covers this many times the revisions of the previous one
+_FIRST_SEARCH = 200  # revisions in the first download of `iter_backwards`
 # For a time in a gap of the archive, the revision is estimated from the archiver's polls of the
 # cluster's revision. The polls before and after that time may be at most this many seconds apart.
 _MAX_UNCERTAINTY = 120.0
@@ -48,12 +51,15 @@ class ArchivedChange(msgspec.Struct, frozen=True):
         at: the Unix time at which the archiver first knew of it.
         deleted: True for a delete, False for a put.
         key: the key.
+        delay: the most seconds by which the write can have been earlier than `at`. It is long if
+            no archiver was running at the time.
     """
 
     revision: int
     at: float
     deleted: bool
     key: bytes
+    delay: float = 0.0
 
 
 class SegmentChanges(NamedTuple):
@@ -149,7 +155,7 @@ class HistoryReader:
         before: collections.deque[ArchivedChange] = collections.deque(maxlen=count)
         after: list[ArchivedChange] = []
         chosen = self.points.segments_around(point.revision, count, point.cluster_id)
-        for change in self._changes(chosen):
+        for change in self._changes(chosen, 2 * count + 1):
             if change.revision <= point.revision:
                 before.append(change)
             elif len(after) < count:
@@ -162,13 +168,20 @@ class HistoryReader:
         self, prefix: bytes, since: float, count: int
     ) -> tuple[ArchivedChange, ...]:
         """Return the last `count` changes under `prefix` since a Unix time, oldest first."""
-        chosen = [s for own in self.points.timelines.values() for s in own if s.ended >= since]
-        changes = (
-            change
-            for change in self._changes(chosen)
-            if change.key.startswith(prefix) and change.at >= since
-        )
-        return tuple(collections.deque(changes, maxlen=count))
+        found = collections.deque[ArchivedChange]()
+        for cluster_id in reversed(self.points.timelines):
+            for each, path, until in self._read_backwards(cluster_id, since, math.inf, count):
+                changes = (
+                    change
+                    for change in _date_changes(each, path)
+                    if change.revision <= until
+                    and change.key.startswith(prefix)
+                    and change.at >= since
+                )
+                found.extendleft(reversed(collections.deque(changes, count - len(found))))
+                if len(found) == count:
+                    return tuple(found)
+        return tuple(found)
 
     def iter_backwards(
         self,
@@ -182,30 +195,57 @@ class HistoryReader:
         Segments that ended before the Unix time `since`, and revisions after `until`, are left
         out. No change is repeated, although segments may overlap.
         """
+        for each, path, last in self._read_backwards(cluster_id, since, until, _FIRST_SEARCH):
+            changes = [
+                change
+                for record in segment.read(path)
+                for change in record.changes
+                if change.revision <= last and selects(change.key)
+            ]
+            yield SegmentChanges(each, changes)
+
+    def _read_backwards(
+        self, cluster_id: int, since: float, until: float, revisions: int
+    ) -> Iterator[tuple[archive.Segment, pathlib.Path, float]]:
+        """Yield segments as `iter_backwards` does, with the file and the last new revision."""
         own = reversed(self.points.timelines.get(cluster_id, []))
         left = (s for s in own if s.ended >= since and s.first <= min(s.last, until))
-        while batch := list(itertools.islice(left, _AT_ONCE)):
-            for each, path in zip(batch, self._source.download(batch, self._folder), strict=True):
-                changes = [
-                    change
-                    for record in segment.read(path)
-                    for change in record.changes
-                    if change.revision <= until and selects(change.key)
-                ]
-                path.unlink()
-                until = min(until, each.first - 1)
-                yield SegmentChanges(each, changes)
+        for each, path in self._download(left, revisions):
+            yield each, path, until
+            until = min(until, each.first - 1)
 
-    def _changes(self, chosen: Iterable[archive.Segment]) -> Iterator[ArchivedChange]:
-        """Yield each change once, although segments may overlap. Download them in batches."""
-        for _, own in itertools.groupby(chosen, key=lambda segment: segment.cluster_id):
-            last = 0
-            while batch := list(itertools.islice(own, _AT_ONCE)):
-                paths = self._source.download(batch, self._folder)
-                for each, path in zip(batch, paths, strict=True):
-                    yield from (c for c in _date_changes(each, path) if c.revision > last)
-                    last = max(last, each.last)
-                    path.unlink()
+    def _changes(self, chosen: Iterable[archive.Segment], count: int) -> Iterator[ArchivedChange]:
+        """Yield each change once, although segments may overlap. About `count` will be read."""
+        last = 0
+        for each, path in self._download(iter(chosen), count):
+            yield from (c for c in _date_changes(each, path) if c.revision > last)
+            last = max(last, each.last)
+
+    def _download(
+        self, segments: Iterator[archive.Segment], revisions: int
+    ) -> Iterator[tuple[archive.Segment, pathlib.Path]]:
+        """Yield one cluster's segments with their files, each of which lasts until the next.
+
+        The first download covers `revisions`, and each later one several times more. So a short
+        answer downloads little, and a long search starts rclone only a few times.
+        """
+        while batch := _take_batch(segments, revisions):
+            for each, path in zip(batch, self._source.download(batch, self._folder), strict=True):
+                yield each, path
+                path.unlink()
+            revisions *= _GROWTH
+
+
+def _take_batch(segments: Iterator[archive.Segment], revisions: int) -> list[archive.Segment]:
+    batch: list[archive.Segment] = []
+    size = 0
+    for each in segments:
+        batch.append(each)
+        size += each.size
+        revisions -= each.last - each.first + 1
+        if revisions <= 0 or size >= _BATCH_BYTES or len(batch) == _BATCH_SEGMENTS:
+            break
+    return batch
 
 
 def _date_changes(stored: archive.Segment, path: pathlib.Path) -> Iterator[ArchivedChange]:
@@ -214,10 +254,12 @@ def _date_changes(stored: archive.Segment, path: pathlib.Path) -> Iterator[Archi
     If the watch lags, a poll shows a revision before its changes arrive.
     """
     polls = collections.deque(segment.read_header_at(path).revision_readings)
+    absent_at = stored.began
     for record in segment.read(path):
         for change in record.changes:
             while polls and polls[0].revision < change.revision:
-                polls.popleft()
+                absent_at = max(absent_at, polls.popleft().began / 1e9)
             polled = max(polls[0].ended / 1e9, stored.began) if polls else math.inf
             at = min(record.at / 1e9, polled)
-            yield ArchivedChange(change.revision, at, change.deleted, change.key)
+            delay = max(at - absent_at, 0.0)
+            yield ArchivedChange(change.revision, at, change.deleted, change.key, delay)

@@ -15,6 +15,7 @@ import bisect
 import functools
 import itertools
 import math
+import operator
 from collections.abc import Collection, Iterable
 
 import msgspec
@@ -27,6 +28,7 @@ from backup.pitr import archive, auth_history, segment_list
 from values import plurals
 
 _REPLAY_COST = 4  # time to replay a byte of changes, relative to restoring a byte of snapshot
+_FIRST, _LAST = operator.attrgetter("first"), operator.attrgetter("last")
 
 
 class RecoveryPointError(LookupError):
@@ -80,6 +82,25 @@ class RecoveryWindow(msgspec.Struct, frozen=True):
     ended: float
 
 
+class _Run:
+    """Sorted segments without a gap, indexed so that each of many backups finds its reach."""
+
+    def __init__(self, segments: list[archive.Segment]) -> None:
+        self.first = segments[0].first
+        self.last = 0
+        self._advancing: list[archive.Segment] = []
+        for each in segments:
+            if each.last >= self.last:
+                self.last = each.last
+                self._advancing.append(each)
+        ends = (each.ended for each in reversed(self._advancing))
+        self._latest_end = list(itertools.accumulate(ends, max))[::-1]
+
+    def ended_since(self, revision: int) -> float:
+        """Return the latest Unix time of the segments that continue a revision of this run."""
+        return self._latest_end[bisect.bisect_left(self._advancing, revision, key=_LAST)]
+
+
 class RecoveryPoints(msgspec.Struct, frozen=True, dict=True):
     """The recovery points in one backup folder. `segments` may be in any order.
 
@@ -125,22 +146,23 @@ class RecoveryPoints(msgspec.Struct, frozen=True, dict=True):
 
     def _window_of(self, base: Manifest) -> RecoveryWindow:
         """Return the range of revisions that can be rebuilt from one backup."""
-        own = self.timelines.get(base.cluster_id, [])
         at = self.listing.time_of(base)
-        held = (
-            s.began for s in own if base.oldest_revision <= s.first and s.last <= base.revision
-        )
-        last = base.revision
-        ended = at
-        for segment in own:
-            if segment.first > last + 1:
-                break
-            if segment.last >= last:
-                last = segment.last
-                ended = max(ended, segment.ended)
+        own = self.timelines.get(base.cluster_id, [])
+        start = bisect.bisect_left(own, base.oldest_revision, key=_FIRST)
+        stop = bisect.bisect_right(own, base.revision + 1, key=_FIRST)
+        held = (own[i].began for i in range(start, stop) if own[i].last <= base.revision)
+        last, ended = base.revision, at
+        for run in self._runs.get(base.cluster_id, ()):
+            if run.first <= base.revision + 1 and run.last >= base.revision:
+                last = run.last
+                ended = max(ended, run.ended_since(base.revision))
         return RecoveryWindow(
             base.cluster_id, base.oldest_revision, last, min(at, next(held, at)), ended
         )
+
+    @functools.cached_property
+    def _runs(self) -> dict[int, list[_Run]]:
+        return {key: list(map(_Run, split_at_gaps(own))) for key, own in self.timelines.items()}
 
     def plan_rebuild(
         self,
@@ -435,7 +457,8 @@ def split_at_gaps(segments: Iterable[archive.Segment]) -> list[list[archive.Segm
         if not found or segment.first > reached + 1:
             found.append([])
         found[-1].append(segment)
-        reached = max(reached, segment.last)
+        if segment.last > reached:
+            reached = segment.last
     return found
 
 

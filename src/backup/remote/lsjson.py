@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import datetime
-from typing import Annotated, Any, cast
+from typing import Annotated
 
 import msgspec
 
@@ -13,10 +13,9 @@ from machine import untrusted
 # The archive storage classes of S3 and Azure. Google's ARCHIVE and S3's GLACIER_IR are not listed,
 # because their objects can be read directly.
 _ARCHIVE_CLASSES = ("GLACIER", "DEEP_ARCHIVE", "Archive")
-type _Time = Annotated[datetime.datetime, msgspec.Meta(tz=True)]
 
 
-class RemoteObject(msgspec.Struct, frozen=True):
+class RemoteObject(msgspec.Struct, frozen=True, gc=False):
     """One object on the remote.
 
     Attributes:
@@ -48,6 +47,18 @@ class RemoteObject(msgspec.Struct, frozen=True):
         return self.modified, self.encryption is Encryption.CURRENT
 
 
+class _Line(msgspec.Struct, rename="pascal", gc=False):
+    """The fields of a line that the charm uses."""
+
+    path: Annotated[str, msgspec.Meta(min_length=1, max_length=4096)]
+    size: int
+    mod_time: object = None
+    tier: object = None
+
+
+_LINE = msgspec.json.Decoder(_Line)
+
+
 def read_line(line: bytes) -> RemoteObject | None:
     """Return the object on one line of a listing, or None if it has none or a malformed one.
 
@@ -55,22 +66,22 @@ def read_line(line: bytes) -> RemoteObject | None:
         untrusted.InputError: the line is not valid JSON.
     """
     text = line.strip(b"[], \r")
-    raw = untrusted.json_value(text) if text else None
-    if not isinstance(raw, dict):
+    if not text:
         return None
-    found = cast("dict[str, Any]", raw)
-    name = found.get("Path")
-    size = found.get("Size")
-    if not isinstance(name, str) or not isinstance(size, int) or not 0 < len(name) <= 4096:
+    try:
+        found = _LINE.decode(text)
+    except msgspec.ValidationError:
         return None
-    tier = str(found.get("Tier", ""))
-    modified = _seconds(found.get("ModTime"))
-    return RemoteObject(name, size, modified, tier if tier in _ARCHIVE_CLASSES else "")
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+        raise untrusted.InputError("it is not JSON") from error
+    archive_class = str(found.tier) if found.tier in _ARCHIVE_CLASSES else ""
+    return RemoteObject(found.path, found.size, _seconds(found.mod_time), archive_class)
 
 
 def _seconds(stamp: object) -> float:
     """Convert an RFC 3339 time to seconds since the epoch, or to 0 if it is malformed."""
     try:
-        return msgspec.convert(stamp, _Time).timestamp()
-    except (msgspec.ValidationError, ValueError, OverflowError):
+        at = datetime.datetime.fromisoformat(stamp) if isinstance(stamp, str) else None
+        return at.timestamp() if at and at.tzinfo else 0.0
+    except (ValueError, OverflowError):
         return 0.0

@@ -6,17 +6,19 @@ import contextlib
 import pathlib
 from collections.abc import Callable, Iterable
 
+import errors
 import progress
 from backup.admin import diff, restore_target
 from backup.admin.diff import DiffSummary
+from backup.admin.operations import Operations
 from commands.backups import tables
 from commands.framework import registry
 from commands.framework.host import Host
 from commands.framework.result import CommandResult
 from errors import BackupError
 from etcd.admin import formatting
+from etcd.client import bulk
 from etcd.client.api import Client
-from etcd.client.responses import KeyValue
 
 
 @registry.shared("diff-backup", "backup diff PREFIX")
@@ -31,16 +33,35 @@ def diff_backup(
         )
     if path:  # Comparing with a snapshot file needs no backup remote.
         return file_diff(host.client, host.root.path / "backup", path, prefix, count, save_to)
-    backups = host.backups()
+    backups = host.backups().listing_once()
     at = restore_target.parse_point(revision, time)
-    with (
-        diff.serve_point(backups, revision, at) as (past, target),
-        backups.cluster.client() as now,
-    ):
-        then = past.iter_prefix(prefix, target.plan.revision)
-        outcome = _compare(then, now, prefix, count, save_to)
+    with backups.cluster.client() as now:
+        if own := _find_in_cluster(backups, now, revision, at):
+            try:
+                outcome = _compare(_read_rows(now, prefix, own), now, prefix, count, save_to)
+                return _diff_result(outcome, "the cluster's own history", own, save_to)
+            except errors.CompactedError:
+                if save_to:
+                    pathlib.Path(save_to).unlink()
+        with diff.serve_point(backups, revision, at) as (past, target):
+            then = _read_rows(past, prefix, target.plan.revision)
+            outcome = _compare(then, now, prefix, count, save_to)
     source = "; ".join(filter(None, (f"backup {target.plan.description}", target.fallback)))
     return _diff_result(outcome, source, target.plan.revision, save_to)
+
+
+def _find_in_cluster(backups: Operations, client: Client, revision: int, at: float | None) -> int:
+    """Return the revision of a point in time if the running cluster still has it, or else 0."""
+    if at is not None:
+        point = restore_target.point_at(backups, at)
+        if point.cluster_id != client.status().cluster_id:
+            return 0
+        revision = point.revision
+    return revision if revision <= client.revision() and client.has_revision(revision) else 0
+
+
+def _read_rows(client: Client, prefix: str, revision: int = 0) -> Iterable[bytes]:
+    return bulk.iter_rows(client.transport, prefix.encode(), revision)
 
 
 def file_diff(
@@ -61,10 +82,10 @@ def file_diff(
 
 
 def _compare(
-    then: Iterable[KeyValue], now: Client, prefix: str, count: int, save_to: str
+    then: Iterable[bytes], now: Client, prefix: str, count: int, save_to: str
 ) -> DiffSummary:
     with progress.phase("Comparing keys", now.count(prefix=prefix), "keys") as phase:
-        found = diff.differences(then, phase.track(now.iter_prefix(prefix)))
+        found = diff.row_differences(then, phase.track(_read_rows(now, prefix)))
         return diff.summarise(found, count, save_to)
 
 

@@ -8,6 +8,7 @@ import pytest
 
 from backup.admin import restore_target
 from backup.admin.operations import Operations
+from backup.admin.restore_target import RecentChanges
 from backup.catalog import manifest
 from backup.catalog.listing import Listing
 from backup.catalog.manifest import Manifest
@@ -78,7 +79,9 @@ def test_backup_list_has_the_second_remotes_range(monkeypatch, tmp_path, copied,
 def test_history_reports_whether_it_was_truncated(monkeypatch, count, truncated):
     changes = tuple(ArchivedChange(revision, 1000.0, False, b"key") for revision in (1, 2, 3))
     monkeypatch.setattr(
-        restore_target, "history", lambda _own, _prefix, _since, most, _: changes[-most:]
+        restore_target,
+        "history",
+        lambda *given: RecentChanges(changes[-given[3] :]),
     )
     answer = history.history(fake_host.create(), "", "1d", count, "")
     assert [record["revision"] for record in answer.data] == ["1", "2", "3"][-count:]

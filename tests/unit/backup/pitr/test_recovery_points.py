@@ -6,6 +6,8 @@ import pathlib
 import re
 import types
 
+import hypothesis
+import hypothesis.strategies as st
 import pytest
 
 import errors
@@ -400,3 +402,17 @@ def test_lagging_archive_dates_changes_as_it_chooses_them(tmp_path, seconds, rev
     changes = reader.changes_around(point, 10)
     assert (point.revision, len(changes)) == (revision, 8)
     assert all((each.at <= start + seconds) == (each.revision <= revision) for each in changes)
+
+
+@hypothesis.given(
+    st.lists(st.tuples(st.integers(1, 30), st.integers(0, 6), st.integers(1, 99)), max_size=12),
+    st.integers(1, 30),
+)
+def test_window_of_a_backup_ends_where_the_archive_stops_continuing_it(ranges, revision):
+    segments = [segment(first, first + size - 1, 1.0, ended) for first, size, ended in ranges]
+    last, ended = revision, 50.0
+    for each in sorted(segments, key=lambda each: each.sort_key):
+        if each.first <= last + 1 and each.last >= last:
+            last, ended = each.last, max(ended, each.ended)
+    (window,) = held(base(revision, at=50.0), *segments).windows
+    assert (window.last, window.ended) == (last, ended)
