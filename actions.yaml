@@ -717,7 +717,8 @@ history:
   description: Show the most recent changes to keys.
   x-help: |
     Show the most recent changes to keys. It needs the archive. The result truncated says whether
-    count left out earlier ones. For the net difference, use diff-backup.
+    count left out earlier ones, and unarchived-revisions how far the archive is behind. For the net
+    difference, use diff-backup.
   params:
     prefix:
       type: string

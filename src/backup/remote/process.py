@@ -258,6 +258,9 @@ class Process:
                 descriptors.append(ca)
                 command += ["--ca-cert", fd_path(ca)]
             environment = _environment(settings)
+            if arguments[:1] == ["lsjson"]:
+                # A listing makes much garbage and holds no buffers. GOMEMLIMIT still bounds it.
+                environment["GOGC"] = "200"
             if settings.extra_ca:
                 # Go reads this file in addition to /etc/ssl/certs. `--ca-cert` would replace the
                 # system's CAs, which the secret's other remotes may need.

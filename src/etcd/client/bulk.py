@@ -55,7 +55,7 @@ class NewKey(NamedTuple):
 class _Page(NamedTuple):
     """A range response. `total` counts the keys of the whole range, and `size` is in bytes."""
 
-    entries: list[KeyValue]
+    rows: list[bytes]
     more: bool
     total: int
     revision: int
@@ -65,7 +65,14 @@ class _Page(NamedTuple):
 def iter_prefix(
     transport: Transport, prefix: bytes, revision: int = 0, *, consistent: bool = True
 ) -> Iterator[KeyValue]:
-    """Yield all keys with a prefix, in order, reading one page at a time.
+    """Yield all keys with a prefix, in order. See `iter_rows`."""
+    return map(decode_row, iter_rows(transport, prefix, revision, consistent=consistent))
+
+
+def iter_rows(
+    transport: Transport, prefix: bytes, revision: int = 0, *, consistent: bool = True
+) -> Iterator[bytes]:
+    """Yield the serialized `mvccpb.KeyValue` of each key with a prefix, one page at a time.
 
     The size of each page follows from the bytes per key of the previous page.
 
@@ -85,12 +92,12 @@ def iter_prefix(
         page = _read_page(transport, start, end, limit, revision)
         if consistent:
             revision = revision or page.revision
-        yield from page.entries
-        if page.entries:
-            fitting = _PAGE_BYTES * len(page.entries) // page.size
+        yield from page.rows
+        if page.rows:
+            fitting = _PAGE_BYTES * len(page.rows) // page.size
             limit = max(min(fitting, _GROWTH * limit, _PAGE_KEYS), 1)
         if page.more:
-            last = page.entries[-1].key
+            last = decode_row(page.rows[-1]).key
             start = last + b"\0"
             narrowed = last[: len(narrowed) + (page.total > _WIDE_RANGE)]
         elif end == prefix_end(prefix):
@@ -107,16 +114,17 @@ def iter_directories(transport: Transport, prefix: bytes, revision: int) -> Iter
     """
     start = prefix
     end = prefix_end(prefix)
-    while found := _read_page(transport, start, end, 1, revision, keys_only=True).entries:
-        name, slash, _ = found[0].key[len(prefix) :].partition(b"/")
+    while found := _read_page(transport, start, end, 1, revision, keys_only=True).rows:
+        key = decode_row(found[0]).key
+        name, slash, _ = key[len(prefix) :].partition(b"/")
         if slash:
             yield prefix + name + slash
-        start = prefix_end(prefix + name + slash) if slash else found[0].key + b"\0"
+        start = prefix_end(prefix + name + slash) if slash else key + b"\0"
 
 
 def get(transport: Transport, key: bytes, revision: int = 0) -> KeyValue | None:
     """Return a key at a revision (0 for the latest), or None if it did not exist."""
-    return next(iter(_read_page(transport, key, b"", 1, revision).entries), None)
+    return next(map(decode_row, _read_page(transport, key, b"", 1, revision).rows), None)
 
 
 def write_all(transport: Transport, entries: Sequence[NewKey]) -> int:
@@ -182,19 +190,19 @@ def _read_page(
     ).SerializeToString()
     # Use a generous timeout: the values may be far larger than those of the previous page.
     response = _call(transport, "KV/Range", request, min(limit, 8) * _LARGEST_VALUE)
-    entries: list[KeyValue] = []
+    rows: list[bytes] = []
     numbers: dict[int, int] = {}
     for field, value in protowire.iter_fields(response):
         if isinstance(value, int):
             numbers[field] = value
         elif field == _KVS:
-            entries.append(_decode(value))
+            rows.append(bytes(value))
         elif field == _HEADER:
             revision = protowire.get_int(value, _HEADER_REVISION)
-    return _Page(entries, _MORE in numbers, numbers.get(_COUNT, 0), revision, len(response))
+    return _Page(rows, _MORE in numbers, numbers.get(_COUNT, 0), revision, len(response))
 
 
-def _decode(message: protowire.Buffer) -> KeyValue:
+def decode_row(message: protowire.Buffer) -> KeyValue:
     """Decode a `mvccpb.KeyValue`."""
     texts = {1: b"", 5: b""}
     numbers = {2: 0, 3: 0, 4: 0, 6: 0}

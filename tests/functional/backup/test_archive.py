@@ -374,6 +374,7 @@ def test_diff_includes_key_of_expiring_lease(scene, leased):
     then = scene.back_up()
     while scene.online.get(leased):
         time.sleep(0.1)
+    scene.online.compact(scene.online.revision())
     host = fake_host.create(backups=scene.own)
     differs = diff_backup.diff_backup(host, leased, 3, "", "", then.revision)
     assert differs.results["deleted"] == "1"

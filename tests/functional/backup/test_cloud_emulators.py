@@ -19,6 +19,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 
 from backup.admin import diff
 from backup.remote import rclone, settings
+from etcd.client import bulk
 from hook.backups.sources import RestoreSources
 from support.any_record import replace
 
@@ -109,6 +110,7 @@ def test_example_backs_up_verifies_archives_and_restores(
         site.wait_archived(revision)
         path = site.snapshot_of(RestoreSources(site.backups).select(revision=revision).detail)
     with diff.read_file(path, tmp_path / "restored", "/") as (_, restored):
+        restored = map(bulk.decode_row, restored)
         assert {each.key: each.value for each in restored} == values | {b"/archived": b"later"}
     remote.delete_all([each.name for each in remote.list()])
     assert remote.list() == ()
