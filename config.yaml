@@ -45,8 +45,9 @@ options:
     default: "0"
     description: |
       How much key history etcd keeps: a duration such as 30m or 7d, or with
-      auto-compaction-mode=revision, a number of revisions. 0 or off disables automatic compaction.
-      Leave it off for Kubernetes, which does its own. See also recover-nospace.
+      auto-compaction-mode=revision, a number of revisions. Otherwise a number below 1000 is hours,
+      as in etcd. 0 or off disables automatic compaction. Leave it off for Kubernetes, which does
+      its own. See also recover-nospace.
   auto-defrag:
     type: boolean
     default: true
@@ -176,7 +177,7 @@ options:
     type: string
     default: 7d
     description: |
-      How far back you can restore, as a duration with a unit, from 1s to 365d. 0 sets no time
+      How far back you can restore, as a duration from 1s to 365d. 0 sets no time
       limit. The archive holds at most 120,000 segments, which is 14 days of steady writes at the
       default interval.
   backup-bandwidth:
@@ -262,7 +263,7 @@ options:
     type: string
     default: 1d
     description: |
-      How long an old CA stays trusted so that clients can switch, as a duration with a unit, from
+      How long an old CA stays trusted so that clients can switch, as a duration from
       30s to 365d. With 0, it is dropped once no member uses it. If you have run
       generate-client-certificates, members also wait this long before they present certificates
       from a new external CA. finish-rotation ends either wait.
