@@ -20,6 +20,8 @@ SLOW = (
 _YAML_KEYWORDS = "true|false|yes|no|on|off|null"
 _PLAIN_STRING = re.compile(rf"(?!(?i:{_YAML_KEYWORDS})\Z)([0-9]{{8}}T|[A-Za-z/])[A-Za-z0-9_./-]+")
 """Paths, names and backup IDs that YAML reads as strings without quotes."""
+_LAST_PLAIN = 0xFFFF  # the last code point that Juju prints without an escape
+_BYTE = "\\x{:02x}".format
 
 
 def is_slow(action: str) -> bool:
@@ -49,6 +51,36 @@ def format_params(params: Mapping[str, Any]) -> list[str]:
 
     def text(value: Any) -> str:
         plain = isinstance(value, str) and _PLAIN_STRING.fullmatch(value)
-        return value if plain else json.dumps(value, ensure_ascii=False)
+        return value if plain else escape(json.dumps(value, ensure_ascii=False))
 
     return [shlex.quote(f"{name}={text(value)}") for name, value in params.items()]
+
+
+def escape(text: str) -> str:
+    """Replace each character that cannot be pasted with the escape that YAML has for it."""
+
+    def escape_character(character: str) -> str:
+        code = ord(character)
+        return f"\\u{code:04x}" if code <= _LAST_PLAIN else f"\\U{code:08x}"
+
+    return "".join(each if _can_paste(each) else escape_character(each) for each in text)
+
+
+def quote_word(word: str) -> str:
+    """Return a word for a shell. Characters that cannot be pasted get bash's `$'...'` quoting."""
+    if all(map(_can_paste, word)):
+        return shlex.quote(word)
+    parts = (
+        each if _can_paste(each) and each not in "\\'" else "".join(map(_BYTE, each.encode()))
+        for each in word
+    )
+    return f"$'{''.join(parts)}'"
+
+
+def _can_paste(character: str) -> bool:
+    """Return whether a character in a command comes out of a result unchanged.
+
+    The charm replaces unprintable characters. For an emoji, Juju quotes and folds the whole
+    result. A backtick would seem to end a command within a sentence.
+    """
+    return character.isprintable() and ord(character) <= _LAST_PLAIN and character != "`"

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import functools
 import itertools
-import shlex
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any
 
@@ -12,7 +11,7 @@ import msgspec
 from msgspec import structs
 
 from backup.admin.undelete import procedure
-from backup.admin.undelete.plan import SkipReason
+from backup.admin.undelete.plan import KeyAction, SkipReason
 from backup.admin.undelete.planner import PlanFindings
 from backup.admin.undelete.procedure import Site, UndeleteOutcome
 from backup.admin.undelete.search import Deletion
@@ -22,6 +21,7 @@ from cluster.model import generation
 from commands.framework import registry
 from commands.framework.host import Host
 from commands.framework.result import CommandResult
+from errors import BackupError
 from etcd.admin import formatting
 from machine import untrusted
 from values import juju_run, plurals
@@ -38,10 +38,16 @@ _EXPLANATIONS = {
     SkipReason.CREATED: "created since then",
     SkipReason.LEASE_EXPIRED: "whose lease has expired",
     SkipReason.LOCK: "of locks or elections",
+    SkipReason.IN_USE: "of a running client. To revert such a key, give its whole name in include",
     SkipReason.EXCLUDED: "matching an exclude pattern",
     SkipReason.TRANSIENT: "of events or leader elections",
     SkipReason.TERMINATING: "that Kubernetes was already deleting",
     SkipReason.TOO_LARGE: "too large to write. Raise the option max-request-bytes, and try again",
+}
+_WAS = {  # the first column of the table of keys
+    KeyAction.CREATE: "deleted",
+    KeyAction.REPLACE: "overwritten",
+    KeyAction.DELETE: "undeleted",
 }
 
 
@@ -56,6 +62,7 @@ class UndeleteRequest(msgspec.Struct, frozen=True):
     time_text: str = ""
     until: int = 0
     overwrite: bool = False
+    undo: bool = False
     save_to: str = ""
     confirm: bool = False
 
@@ -77,6 +84,7 @@ class UndeleteRequest(msgspec.Struct, frozen=True):
             "include": ",".join(self.include),
             "exclude": ",".join(self.exclude),
             "overwrite": self.overwrite,
+            "undo": self.undo,
         }
         return {name: value for name, value in params.items() if value}
 
@@ -109,7 +117,7 @@ def format_admin_command(request: UndeleteRequest) -> str:
         words += ["--", request.prefix]
     elif request.prefix:
         words.insert(0, request.prefix)
-    return shlex.join(("sudo", "etcd-admin", "undelete", *words))
+    return " ".join(("sudo etcd-admin undelete", *map(juju_run.quote_word, words)))
 
 
 def run(
@@ -121,23 +129,12 @@ def run(
 
     The errors are those of `procedure.undelete`.
     """
-    selection = request.selection()
-    outcome = procedure.undelete(
-        site,
-        selection,
-        request.revision,
-        request.time_text,
-        until=request.until,
-        overwrite=request.overwrite,
-        confirm=request.confirm,
-        save_to=request.save_to,
-    )
+    outcome = _execute(site, request)
 
-    def command(revision: int, until: int, *, confirm: bool = False) -> str:
+    def command(revision: int, until: int, **changes: bool) -> str:
         # Name revisions, because an age such as 10m would mean a later point by then.
-        return format_command(
-            structs.replace(request, revision=revision, until=until, confirm=confirm)
-        )
+        preview = structs.replace(request, revision=revision, until=until, confirm=False)
+        return format_command(structs.replace(preview, **changes))
 
     results = {"revision": str(outcome.revision)}
     lines = list(_summary(outcome, request))
@@ -145,12 +142,12 @@ def run(
         results["run"] = command(outcome.revision, outcome.until, confirm=True)
         advice = f" yet. To continue, run `{results['run']}`" if outcome.restored else "."
         lines.append(f"Nothing was changed{advice}")
-    elif outcome.replaced:
-        results["undo"] = command(outcome.replaced.start - 1, outcome.replaced[-1])
-        lines.append(f"To get the replaced values back, preview `{results['undo']}`")
-    if warnings := list(_warnings(outcome, selection)):
+    elif outcome.can_undo:
+        results["undo"] = command(outcome.revision, outcome.until, undo=True)
+        lines.append(f"To take the revert back, preview `{results['undo']}`")
+    if warnings := list(_warnings(outcome, request)):
         results["warning"] = ". ".join(warnings)
-    if (first := outcome.findings.first_deletion(selection.root)) and first.began:
+    if (first := outcome.findings.first_deletion(request.selection().root)) and first.began:
         results["better-revision"] = str(first.began - 1)
     earlier = {
         _describe(each): command(each.deletes.first - 1, each.deletes.last)
@@ -158,6 +155,33 @@ def run(
     }
     return _build_result(
         outcome, results, [f"Warning: {each}." for each in warnings], lines, earlier
+    )
+
+
+def _execute(site: Site, request: UndeleteRequest) -> UndeleteOutcome:
+    if not request.undo:
+        return procedure.undelete(
+            site,
+            request.selection(),
+            request.revision,
+            request.time_text,
+            until=request.until,
+            overwrite=request.overwrite,
+            confirm=request.confirm,
+            save_to=request.save_to,
+        )
+    if not (request.revision and request.until) or request.time_text:
+        raise BackupError(
+            "undo needs the revision and until of the revert, and no time. Nothing was changed. "
+            "Run the command in the revert's result undo, or add undo to the revert's own command"
+        )
+    return procedure.undo_revert(
+        site,
+        request.selection(),
+        request.revision,
+        request.until,
+        confirm=request.confirm,
+        save_to=request.save_to,
     )
 
 
@@ -170,13 +194,14 @@ def _build_result(
 ) -> CommandResult:
     """Add the lists of keys to the results. `earlier` maps deletions to their commands."""
     results = {**results, "message": "\n".join([*warnings, *summary])}
-    changes = [(_decode(key), replaces) for key, replaces in outcome.first_keys]
+    changes = [(_decode(key), action) for key, action in outcome.first_keys]
     skipped = _list_skipped(outcome)
     data: dict[str, Any] = {
         **results,
         "earlier": [{"deletion": text, "preview": preview} for text, preview in earlier.items()],
         "keys": [key for key, _ in changes],
-        "overwritten": [key for key, replaces in changes if replaces],
+        "overwritten": [key for key, action in changes if action is KeyAction.REPLACE],
+        "undeleted": [key for key, action in changes if action is KeyAction.DELETE],
         "restored": outcome.restored,
         "conflicts": [
             {"service": each.service, "address": each.address, "taken-by": each.taken_by}
@@ -207,11 +232,9 @@ def _build_result(
     return CommandResult("\n".join(parts), data, results)
 
 
-def _format_keys(changes: Sequence[tuple[str, bool]], total: int) -> str:
-    if any(replaces for _, replaces in changes):
-        rows = [
-            ("overwritten" if replaces else "deleted", _shorten(key)) for key, replaces in changes
-        ]
+def _format_keys(changes: Sequence[tuple[str, KeyAction]], total: int) -> str:
+    if any(action is not KeyAction.CREATE for _, action in changes):
+        rows = [(_WAS[action], _shorten(key)) for key, action in changes]
         table = formatting.format_table(("WAS", "KEY"), rows)
     else:
         table = formatting.format_table(("KEY",), [(_shorten(key),) for key, _ in changes])
@@ -235,13 +258,18 @@ def _summary(outcome: UndeleteOutcome, request: UndeleteRequest) -> Iterator[str
     """Yield the lines that say what was restored and what was not."""
     keys = plurals.count(outcome.restored, "key")
     verb = ("was" if outcome.restored == 1 else "were") if request.confirm else "would be"
-    if request.overwrite:
+    if request.undo:
+        yield f"{keys} {verb} put back to the state before the revert."
+        if count := sum(action is KeyAction.DELETE for _, action in outcome.first_keys):
+            yield f"That deletes {plurals.count(count, 'key')} that the revert had undeleted."
+    elif request.overwrite:
         yield f"{keys} {verb} reverted to revision {outcome.revision}."
     else:
         yield f"{keys.replace(' ', ' deleted ')} {verb} restored from revision {outcome.revision}."
     if outcome.found and (latest := outcome.found.latest):
         when = f", at {manifest.format_time(latest.at)}" if latest.at else ""
-        yield f"That is just before the most recent deletion{when}."
+        undoable = " that can be undone" if outcome.found.unrestorable else ""
+        yield f"That is just before the most recent deletion{undoable}{when}."
         if outcome.found.earlier:
             yield "Earlier deletions are listed, but not included."
     elif request.namespace and not request.revision and not request.time_text:
@@ -252,6 +280,11 @@ def _summary(outcome: UndeleteOutcome, request: UndeleteRequest) -> Iterator[str
         )
     elif outcome.backup:
         yield f"The keys come from backup {outcome.backup}."
+    if outcome.restored and request.overwrite and not request.undo:
+        yield (
+            "Values and leases come back. A key's version, create_revision and mod_revision "
+            "cannot: clients see a new write."
+        )
     for reason, count in outcome.skipped.items():
         yield f"Skipped {plurals.count(count, 'key')} {_EXPLANATIONS[reason]}."
     if request.save_to:
@@ -267,15 +300,15 @@ def _describe(deletion: Deletion) -> str:
     return f"{keys}, deleted at {when}"
 
 
-def _warnings(outcome: UndeleteOutcome, selection: Selection) -> Iterator[str]:
+def _warnings(outcome: UndeleteOutcome, request: UndeleteRequest) -> Iterator[str]:
     findings = outcome.findings
     yield from _search_warnings(outcome)
-    if not findings.existed:
+    if not findings.existed and not request.undo:
         yield (
             f"No selected key existed at revision {outcome.revision}. Check the selection, or "
             "choose an earlier point in time"
         )
-    if first := findings.first_deletion(selection.root):
+    if first := findings.first_deletion(request.selection().root):
         if first.began:
             better = f"revision {first.began - 1}"
         else:
@@ -313,11 +346,11 @@ def _search_warnings(outcome: UndeleteOutcome) -> Iterator[str]:
             "are missing, and keys that were deleted on purpose since then come back too"
         )
     yield from outcome.found.warnings
-    if key := outcome.found.expired:
+    if key := outcome.found.unrestorable:
         yield (
             f"{_shorten(_decode(key))} vanished after this deletion, and cannot be restored "
-            "because its lease has expired. If that is the key you lost, its client must write it "
-            "again"
+            "because it is a lock or its lease has expired. If that is the key you lost, do not "
+            "continue: its client must write it again"
         )
 
 
@@ -357,4 +390,5 @@ def _decode(key: bytes) -> str:
 
 
 def _shorten(key: str) -> str:
-    return untrusted.printable(key, _MAX_KEY_LENGTH)
+    """Return a key for people. Escapes keep it from garbling a command in the same result."""
+    return untrusted.printable(juju_run.escape(key), _MAX_KEY_LENGTH)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import re
 from typing import TYPE_CHECKING, Any, Protocol, cast
 
 import msgspec
@@ -38,10 +39,10 @@ EXPECTED_ERRORS = (errors.Error, OSError)
 """Errors that are shown to the operator as a message, without a traceback."""
 _MAX_RESULT_BYTES = 130_000
 """`action-set` takes each result as an argument, and Linux limits an argument to 128 KiB."""
-_COMMAND_KEYS = ("run", "cmd", "command")
-"""Keys of results that hold a command to type."""
-_WRAP_LENGTH = 70
-"""Juju wraps results at column 80. A value up to this length is not wrapped."""
+_COMMAND = re.compile(r"`|(?<![\w/.-])(?:juju|sudo|etcd-admin|etcdctl) ")
+"""Finds a command to type in a result."""
+_PRINTED_AS_IS = re.compile(r"(?!.*(?:: | #))[a-zA-Z(].{0,68}[^:\s]")
+"""Values that Juju neither wraps at column 80, nor puts in quotes."""
 
 
 class CharmInterface(Charm, Protocol):
@@ -153,26 +154,24 @@ def label_warnings(warning: str) -> list[str]:
 
 def format_results(results: dict[str, Any]) -> dict[str, Any]:
     """Return results that Juju accepts and prints safely. Raise ActionError if too large."""
-    results = _prevent_wrapping(sanitize_results(results))
+    results = _protect_commands(sanitize_results(results))
     _check_size(results)
     return results
 
 
-def _prevent_wrapping(results: Mapping[str, Any]) -> dict[str, Any]:
-    """Append a newline to each long result that contains a command.
+def _protect_commands(value: Any) -> Any:
+    """Return results in which Juju prints each value with a command as it is.
 
-    Juju prints such a value as a YAML block, without wrapping it. A wrapped command would be
-    pasted as two different commands.
+    Juju wraps a long line, and doubles the single quotes in a value that it has to quote. It does
+    neither in a YAML block, which it uses for a value with a newline and no space before one.
     """
-
-    def protect(key: str, value: Any) -> Any:
-        if isinstance(value, dict):
-            return _prevent_wrapping(cast("dict[str, Any]", value))
-        has_command = key in _COMMAND_KEYS or "`" in value
-        wraps = len(value) > _WRAP_LENGTH and "\n" not in value
-        return f"{value}\n" if has_command and wraps else value
-
-    return {key: protect(key, value) for key, value in results.items()}
+    if isinstance(value, dict):
+        results = cast("dict[str, Any]", value)
+        return {key: _protect_commands(inner) for key, inner in results.items()}
+    if not isinstance(value, str) or not _COMMAND.search(value) or _PRINTED_AS_IS.fullmatch(value):
+        return value
+    lines = [line.rstrip(" ") for line in value.split("\n")]
+    return "\n".join(lines) if len(lines) > 1 else f"{lines[0]}\n"
 
 
 def _check_size(results: Mapping[str, Any]) -> None:

@@ -33,7 +33,8 @@ _SUCCEEDED = 2  # field of TxnResponse, which also has a response for each key
 _COMPARE_KEY = 3  # field of Compare
 _COMPARE_MOD_REVISION = 6  # field of Compare
 _TARGET_MOD_REVISION = int_field(2, 2)  # Compare: test the revision of the key's last write
-_REQUEST_PUT = 2  # field of RequestOp
+_REQUEST_PUT, _REQUEST_DELETE = 2, 3  # fields of RequestOp
+_DELETE_KEY = 1  # field of DeleteRangeRequest
 _PUT_KEY, _PUT_VALUE, _PUT_LEASE = 1, 2, 3  # fields of PutRequest
 _BLOB = 3  # field of SnapshotResponse
 
@@ -44,12 +45,14 @@ class NewKey(NamedTuple):
     Attributes:
         lease: the ID of its lease, or 0 for none.
         replaces: the revision of the value to replace, or 0 if the key must not exist.
+        deletes: delete the key instead. `value` and `lease` are then not sent.
     """
 
     key: bytes
     value: bytes
     lease: int
     replaces: int = 0
+    deletes: bool = False
 
 
 class _Page(NamedTuple):
@@ -134,17 +137,26 @@ def write_all(transport: Transport, entries: Sequence[NewKey]) -> int:
     after a failure, so 0 can also mean that an earlier attempt wrote the keys.
     """
     fields: list[bytes] = []
-    for key, value, lease, replaces in entries:
-        put = bytes_field(_PUT_KEY, key) + bytes_field(_PUT_VALUE, value)
-        put += int_field(_PUT_LEASE, lease % _ID_RANGE)
+    for key, value, lease, replaces, deletes in entries:
+        if deletes:
+            operation = bytes_field(_REQUEST_DELETE, bytes_field(_DELETE_KEY, key))
+        else:
+            put = bytes_field(_PUT_KEY, key) + bytes_field(_PUT_VALUE, value)
+            operation = bytes_field(_REQUEST_PUT, put + int_field(_PUT_LEASE, lease % _ID_RANGE))
         unchanged = _TARGET_MOD_REVISION + int_field(_COMPARE_MOD_REVISION, replaces)
         fields.append(bytes_field(_COMPARE, unchanged + bytes_field(_COMPARE_KEY, key)))
-        fields.append(bytes_field(_SUCCESS, bytes_field(_REQUEST_PUT, put)))
+        fields.append(bytes_field(_SUCCESS, operation))
     request = b"".join(fields)
     response = _call(transport, "KV/Txn", request, len(request))
     if not protowire.get_int(response, _SUCCEEDED):
         return 0
     return protowire.get_int(protowire.get_bytes(response, _HEADER), _HEADER_REVISION)
+
+
+def delete_prefix(transport: Transport, prefix: bytes) -> None:
+    """Delete all keys with a prefix, in one revision."""
+    request = proto.DeleteRangeRequest(key=prefix, range_end=prefix_end(prefix))
+    _call(transport, "KV/DeleteRange", request.SerializeToString(), 0)
 
 
 def lease_ids(transport: Transport) -> set[int]:

@@ -14,5 +14,8 @@
 4. `writer` writes the keys in order. It never replaces a value that the plan did not see, so
    clients can write meanwhile, and an interrupted run can be repeated.
 
+A *revert* also replaces values, except those of `running_clients`. It keeps a `journal` of its
+transactions. `undo` plans the inverse from that, in place of step 3.
+
 `kubernetes` knows how the API server names its keys and encodes its objects.
 """

@@ -23,6 +23,7 @@ from machine.waiting import wait_until
 _SEARCH_PERIOD = 24 * 3600.0  # seconds of the archive that are searched for a deletion
 _ARCHIVE_DELAY = 120.0  # seconds by which a working archive may be behind, even on an idle cluster
 _POLL_INTERVAL = 2.0  # seconds
+_SEGMENTS_PER_SECOND = 5000  # Each poll lists the archive, so a larger one is polled less often.
 
 
 class UndeletePoint(NamedTuple):
@@ -52,7 +53,16 @@ class ClusterHistory:
         deletion can be undone without a remote.
         """
         self._client = client
-        self.open_backups = open_backups
+        self._open_backups = open_backups
+        self._backups: Operations | None = None
+        self._opened_at = 0.0
+
+    def open_backups(self) -> Operations:
+        """Return the backups. They are listed again only while this waits for the archive."""
+        if self._backups is None:
+            self._backups = self._open_backups().listing_once()
+            self._opened_at = time.time()
+        return self._backups
 
     def resolve(self, revision: int, time_text: str, selection: Selection) -> UndeletePoint:
         """Return the point in time that the operator gave.
@@ -64,8 +74,7 @@ class ClusterHistory:
         at = restore_target.parse_point(revision, time_text)
         if at is None:
             return UndeletePoint(revision)
-        backups = self.open_backups()
-        self._await_archive(backups, lambda segment: segment.ended >= at)
+        backups = self._await_archive(lambda segment: segment.ended >= at)
         found = restore_target.point_at(backups, at)
         return UndeletePoint(found.revision, None if found.cluster_id == self.cluster_id else at)
 
@@ -73,15 +82,20 @@ class ClusterHistory:
         """Return whether the running cluster still has the history for a point in time."""
         return self._is_own(point) and self._client.has_revision(point.revision)
 
+    def serve(self, point: UndeletePoint) -> contextlib.AbstractContextManager[tuple[Client, str]]:
+        """Return `rebuild`, or the cluster itself and "" if it still has the point."""
+        if self.is_in_cluster(point):
+            return contextlib.nullcontext((self._client, ""))
+        return self.rebuild(point)
+
     @contextlib.contextmanager
     def rebuild(self, point: UndeletePoint) -> Generator[tuple[Client, str]]:
         """Yield a client of a temporary etcd with a point's data, and that data's source."""
         with contextlib.ExitStack() as stack:
             try:
-                backups = self.open_backups()
                 if self._is_own(point):
-                    self._await_archive(backups, lambda segment: segment.last >= point.revision)
-                served = diff.serve_point(backups, point.revision, point.replaced_at)
+                    self._await_archive(lambda segment: segment.last >= point.revision)
+                served = diff.serve_point(self.open_backups(), point.revision, point.replaced_at)
                 client, target = stack.enter_context(served)
             except BackupError as error:
                 raise BackupError(
@@ -95,11 +109,10 @@ class ClusterHistory:
         self, until: int, selects: Callable[[bytes], bool]
     ) -> Generator[Iterable[SegmentChanges]]:
         """Yield the last day's segments up to a revision, newest first. Without a remote, none."""
-        backups = self.open_backups()
-        if backups.is_local_only:
+        if self.open_backups().is_local_only:
             yield ()
             return
-        self._await_archive(backups, lambda segment: segment.last >= until)
+        backups = self._await_archive(lambda segment: segment.last >= until)
         with restore_target.open_history(backups) as history:
             yield history.iter_backwards(
                 self.cluster_id, time.time() - _SEARCH_PERIOD, selects, until
@@ -107,11 +120,13 @@ class ClusterHistory:
 
     def list_segments(self, until: int) -> Iterable[Segment]:
         """Return the running cluster's segments, after waiting for them to reach a revision."""
-        backups = self.open_backups()
-        if backups.is_local_only:
+        if self.open_backups().is_local_only:
             return ()
-        self._await_archive(backups, lambda segment: segment.last >= until)
-        return backups.archive().list_segments(self.cluster_id)
+        self._await_archive(lambda segment: segment.last >= until)
+        return self._read_segments()
+
+    def _read_segments(self) -> list[Segment]:
+        return self.open_backups().recovery_points().timelines.get(self.cluster_id, [])
 
     def _is_own(self, point: UndeletePoint) -> bool:
         return point.replaced_at is None and point.revision <= self._client.revision()
@@ -138,8 +153,8 @@ class ClusterHistory:
         with self.read_archive(self._client.revision(), key.__eq__) as segments:
             return kubernetes.find_in_archive(segments)
 
-    def _await_archive(self, backups: Operations, is_enough: Callable[[Segment], bool]) -> None:
-        """Wait until the archive has a segment that `is_enough` accepts.
+    def _await_archive(self, is_enough: Callable[[Segment], bool]) -> Operations:
+        """Return the backups, once the archive has a segment that `is_enough` accepts.
 
         An operator may start an undelete before the deletion has been uploaded to the archive.
         Stop waiting if the archive appears to have stalled. Do not wait if it has no segment,
@@ -147,14 +162,19 @@ class ClusterHistory:
         """
 
         def has_arrived_or_stalled() -> bool:
-            segments = backups.archive().list_segments(self.cluster_id)
+            segments = self._read_segments()
             ended = max((segment.ended for segment in segments), default=0.0)
-            return any(map(is_enough, segments)) or time.time() - ended > _ARCHIVE_DELAY
+            if self._opened_at - ended > _ARCHIVE_DELAY or any(map(is_enough, reversed(segments))):
+                return True
+            self._backups = None  # The next poll lists the store again.
+            return False
 
         with progress.phase("Waiting for the archive"), contextlib.suppress(errors.Error):
             # Errors are suppressed here, because the caller reads the archive next and reports any
             # error then.
-            wait_until(has_arrived_or_stalled, _ARCHIVE_DELAY, _POLL_INTERVAL)
+            interval = max(_POLL_INTERVAL, len(self._read_segments()) / _SEGMENTS_PER_SECOND)
+            wait_until(has_arrived_or_stalled, _ARCHIVE_DELAY, interval)
+        return self.open_backups()
 
     @functools.cached_property
     def cluster_id(self) -> int:

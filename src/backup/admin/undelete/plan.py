@@ -19,7 +19,9 @@ CREATE TABLE keys (
     id INTEGER PRIMARY KEY, key BLOB, skipped TEXT, wave INTEGER, revision INTEGER, depth INTEGER
 );
 CREATE INDEX write_order ON keys (wave, revision, depth, id);
-CREATE TABLE contents (id INTEGER PRIMARY KEY, lease INTEGER, replaces INTEGER, value BLOB);
+CREATE TABLE contents (
+    id INTEGER PRIMARY KEY, lease INTEGER, replaces INTEGER, deletes INTEGER, value BLOB
+);
 """
 
 
@@ -31,10 +33,19 @@ class SkipReason(enum.Enum):
     CREATED = "created"
     LEASE_EXPIRED = "lease-expired"
     LOCK = "lock"
+    IN_USE = "in-use"
     EXCLUDED = "excluded"
     TRANSIENT = "transient"
     TERMINATING = "terminating"
     TOO_LARGE = "too-large"
+
+
+class KeyAction(enum.Enum):
+    """How a plan changes a key."""
+
+    CREATE = enum.auto()
+    REPLACE = enum.auto()
+    DELETE = enum.auto()
 
 
 class UndeletePlan:
@@ -49,8 +60,8 @@ class UndeletePlan:
             "INSERT INTO keys VALUES (NULL, ?, NULL, ?, ?, ?)", (entry.key, *position)
         ).lastrowid
         self._database.execute(
-            "INSERT INTO contents VALUES (?, ?, ?, ?)",
-            (number, entry.lease, entry.replaces, entry.value),
+            "INSERT INTO contents VALUES (?, ?, ?, ?, ?)",
+            (number, entry.lease, entry.replaces, entry.deletes, entry.value),
         )
         return number or 0
 
@@ -84,13 +95,17 @@ class UndeletePlan:
         query = "SELECT key FROM keys WHERE skipped IS ? ORDER BY id"
         return (key for (key,) in self._database.execute(query, (reason.value,)))
 
-    def iter_changes(self) -> Iterator[tuple[bytes, bool]]:
-        """Yield the keys to restore, in order, each with whether it replaces a value."""
+    def iter_changes(self) -> Iterator[tuple[bytes, KeyAction]]:
+        """Yield the keys to restore, in order, each with how it is changed."""
         rows = self._database.execute(
-            "SELECT key, replaces FROM keys JOIN contents USING (id) "
+            "SELECT key, replaces, deletes FROM keys JOIN contents USING (id) "
             "WHERE skipped IS NULL ORDER BY id"
         )
-        return ((key, bool(replaces)) for key, replaces in rows)
+        for key, replaces, deletes in rows:
+            if deletes:
+                yield key, KeyAction.DELETE
+            else:
+                yield key, KeyAction.REPLACE if replaces else KeyAction.CREATE
 
     def iter_writes(self) -> Iterator[tuple[int, int, NewKey]]:
         """Yield (row number, wave, entry) for each key to restore, in the order of writing.
@@ -98,9 +113,9 @@ class UndeletePlan:
         A wave is a group of keys that are written without a pause in between.
         """
         rows = self._database.execute(
-            "SELECT id, wave, key, value, lease, replaces FROM keys INDEXED BY write_order "
-            "CROSS JOIN contents USING (id) WHERE skipped IS NULL "
-            "ORDER BY wave, revision, depth, id"
+            "SELECT id, wave, key, value, lease, replaces, deletes "
+            "FROM keys INDEXED BY write_order CROSS JOIN contents USING (id) "
+            "WHERE skipped IS NULL ORDER BY wave, revision, depth, id"
         )
         return ((number, wave, NewKey(*entry)) for number, wave, *entry in rows)
 

@@ -10,7 +10,7 @@ import msgspec
 
 import progress
 from backup.admin import diff
-from backup.admin.undelete import kubernetes, ordering
+from backup.admin.undelete import kubernetes, ordering, running_clients
 from backup.admin.undelete.ordering import StoredObject, WritePosition
 from backup.admin.undelete.plan import SkipReason, UndeletePlan
 from backup.admin.undelete.selection import Selection, is_lock
@@ -174,7 +174,7 @@ class Planner:
         """Prepare to fill an empty plan.
 
         `source` is a server that has the earlier revision. It may be the running `cluster`. With
-        `overwrite`, keys that have another value now are restored too.
+        `overwrite`, keys that have another value or lease now are restored too.
         """
         self._overwrite = overwrite
         self._plan = plan
@@ -203,7 +203,8 @@ class Planner:
             for prefix in sorted(prefixes):
                 now = bulk.iter_prefix(self._cluster.transport, prefix, consistent=False)
                 later = _Cursor(until, prefix) if until else None
-                for each in diff.differences(self._read_earlier(prefix, revision, phase), now):
+                then = self._read_earlier(prefix, revision, phase)
+                for each in diff.differences(then, now, leases=self._overwrite):
                     if each.then and each.now:
                         self._add_changed(each.then, each.now, until.revision if until else 0)
                     elif each.then and not (later and later.has(each.key)):
@@ -243,16 +244,16 @@ class Planner:
         elif is_lock(now.key, now.lease):
             reason = SkipReason.LOCK
         elif now.mod_revision > until:
-            reason = self._reason_to_skip(then) or SkipReason.WRITTEN_LATER
+            reason = self._reason_to_skip(then, now) or SkipReason.WRITTEN_LATER
         else:
-            reason = self._reason_to_skip(then) or _reason_to_keep_object(then, metadata, now)
+            reason = self._reason_to_skip(then, now) or _reason_to_keep_object(then, metadata, now)
         if reason:
             self._plan.add_skipped(now.key, reason)
         else:
             self._add(then, metadata, now.mod_revision)
 
     def _add_deleted(self, entry: KeyValue) -> None:
-        if reason := self._reason_to_skip(entry):
+        if reason := self._reason_to_skip(entry, None):
             self._plan.add_skipped(entry.key, reason)
             return
         metadata = kubernetes.read_metadata(entry.value)
@@ -286,7 +287,7 @@ class Planner:
                 self._addresses |= dict.fromkeys(addresses, entry.key)
                 self._findings.encrypted_services |= not metadata
 
-    def _reason_to_skip(self, entry: KeyValue) -> SkipReason | None:
+    def _reason_to_skip(self, entry: KeyValue, now: KeyValue | None) -> SkipReason | None:
         if self._selection.excludes(entry.key):
             return SkipReason.EXCLUDED
         if self._selection.is_transient(entry.key):
@@ -295,6 +296,12 @@ class Planner:
             return SkipReason.LOCK
         if entry.lease and entry.lease not in self._leases:
             return SkipReason.LEASE_EXPIRED
+        if (
+            self._overwrite
+            and not self._selection.names(entry.key)
+            and running_clients.is_client_state(self._cluster, entry, now)
+        ):
+            return SkipReason.IN_USE
         return None
 
     def _describe(self, entry: KeyValue, metadata: kubernetes.Metadata | None) -> StoredObject:

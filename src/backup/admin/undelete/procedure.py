@@ -6,7 +6,7 @@ import contextlib
 import itertools
 import json
 import pathlib
-from collections.abc import Callable
+from collections.abc import Callable, Generator
 
 import msgspec
 from msgspec import structs
@@ -15,9 +15,10 @@ import errors
 from backup import create
 from backup.admin import diff
 from backup.admin.operations import Operations
-from backup.admin.undelete import kubernetes
+from backup.admin.undelete import kubernetes, undo
+from backup.admin.undelete.journal import MAX_JOURNALS, Journal
 from backup.admin.undelete.past import ClusterHistory, UndeletePoint
-from backup.admin.undelete.plan import SkipReason, UndeletePlan, create_plan
+from backup.admin.undelete.plan import KeyAction, SkipReason, UndeletePlan, create_plan
 from backup.admin.undelete.planner import PastState, PlanFindings, Planner
 from backup.admin.undelete.search import FoundDeletion, Search
 from backup.admin.undelete.selection import Selection
@@ -58,28 +59,28 @@ class UndeleteOutcome(msgspec.Struct, frozen=True):
         revision: the revision that the keys come from.
         until: the last revision whose changes are undone, or 0 for no limit.
         restored: the number of keys that are restored.
-        first_keys: the first few restored keys, or all with overwrite. Each comes with whether it
-            replaces a value.
+        first_keys: the first few restored keys, or all for a revert or its undo. Each comes with
+            how it is changed.
         skipped: the number of skipped keys, for each reason that occurred.
         first_skipped: maps each reason to the names of the first keys skipped for that reason.
         findings: facts that may need the operator's attention.
         space_problem: why the keys do not fit in the database, or "".
         backup: the backup that the keys come from, or "" for the cluster's own history.
         found: the result of the search for the most recent deletion, if one was needed.
-        replaced: the revisions from the first to the last write that replaced a value.
+        can_undo: whether this run of a revert, or an earlier one, has written keys.
     """
 
     revision: int
     until: int
     restored: int
-    first_keys: list[tuple[bytes, bool]]
+    first_keys: list[tuple[bytes, KeyAction]]
     skipped: dict[SkipReason, int]
     first_skipped: dict[SkipReason, list[bytes]]
     findings: PlanFindings
     space_problem: str = ""
     backup: str = ""
     found: FoundDeletion | None = None
-    replaced: range = range(0)
+    can_undo: bool = False
 
 
 def undelete(
@@ -108,19 +109,7 @@ def undelete(
     """
     if overwrite:
         _check_overwrite(has_point=bool(revision or time_text), is_blind=confirm and not until)
-    # Check now that the file can be created, but remove it again. If this run is interrupted, a
-    # leftover file would make the next run fail.
-    if save_to:
-        with diff.create_private(save_to):
-            pathlib.Path(save_to).unlink()
-    with (
-        site.connect() as client,
-        create.work_directory(site.workdir) as folder,
-        create_plan(folder) as plan,
-    ):
-        # The result is not needed. The read blocks until etcd has finished applying any huge
-        # delete that is in progress.
-        bulk.get(client.transport, b"\0")
+    with _prepare(site, save_to) as (client, plan):
         _check_not_terminating(client, selection)
         past = ClusterHistory(client, site.open_backups)
 
@@ -152,26 +141,100 @@ def undelete(
             found = structs.replace(found, earlier=earlier)
         if found and not found.earlier and not plan.count():  # Look further back.
             found = structs.replace(found, earlier=search(point.revision).list_deletions())
-        problem = _space_problem(client, site.quota, findings.size + plan.count() * _ROW_OVERHEAD)
-        if confirm and problem:
-            raise BackupError(f"{problem}. Nothing was changed")
-        replaced = _write(client, plan) if confirm else range(0)
+        problem = _space_problem(client, site.quota, plan, findings)
+        journal = Journal(client, selection, point.revision, until) if overwrite else None
+        if confirm:
+            _write(client, plan, problem, journal)
         if save_to:
             _save(plan, save_to)
-        skipped = {reason: count for reason in SkipReason if (count := plan.count(reason))}
         return UndeleteOutcome(
             point.revision,
             until,
             plan.count(),
             list(itertools.islice(plan.iter_changes(), None if overwrite else _MAX_NAMED)),
-            skipped,
-            {r: list(itertools.islice(plan.iter_skipped(r), _MAX_NAMED_SKIPPED)) for r in skipped},
+            *_summarise_skipped(plan),
             findings,
             problem,
             backup,
             found,
-            replaced,
+            can_undo=bool(journal and journal.read_revisions()),
         )
+
+
+def undo_revert(
+    site: Site,
+    selection: Selection,
+    revision: int,
+    until: int,
+    *,
+    confirm: bool = False,
+    save_to: str = "",
+) -> UndeleteOutcome:
+    """Take back all that a revert wrote, except the keys that a client has written since.
+
+    `selection`, `revision` and `until` are those of the revert. The other arguments and the errors
+    are as for `undelete`.
+    """
+    with _prepare(site, save_to) as (client, plan):
+        reverted = Journal(client, selection, revision, until).read_revisions()
+        if not reverted:
+            raise BackupError(
+                "Found no revert to undo. Nothing was changed. Give the same revision, until and "
+                "selection of keys as in the revert. If you did, that revert wrote no key, or is "
+                f"not among the last {MAX_JOURNALS}"
+            )
+        past = ClusterHistory(client, site.open_backups)
+
+        def fill() -> tuple[PlanFindings, str]:
+            plan.clear()
+            with past.serve(UndeletePoint(until)) as (source, backup):
+                before = PastState(source, until)
+                return undo.plan_undo(plan, selection, before, client, reverted), backup
+
+        findings, backup = _retry_after_compaction(fill)
+        problem = _space_problem(client, site.quota, plan, findings)
+        if confirm:
+            _write(client, plan, problem, None)
+        if save_to:
+            _save(plan, save_to)
+        return UndeleteOutcome(
+            revision,
+            until,
+            plan.count(),
+            list(plan.iter_changes()),
+            *_summarise_skipped(plan),
+            findings,
+            problem,
+            backup,
+        )
+
+
+@contextlib.contextmanager
+def _prepare(site: Site, save_to: str) -> Generator[tuple[Client, UndeletePlan]]:
+    """Yield a client of the cluster, and an empty plan."""
+    # Check now that the file can be created, but remove it again. If this run is interrupted, a
+    # leftover file would make the next run fail.
+    if save_to:
+        with diff.create_private(save_to):
+            pathlib.Path(save_to).unlink()
+    with (
+        site.connect() as client,
+        create.work_directory(site.workdir) as folder,
+        create_plan(folder) as plan,
+    ):
+        # The result is not needed. The read blocks until etcd has finished applying any huge
+        # delete that is in progress.
+        bulk.get(client.transport, b"\0")
+        yield client, plan
+
+
+def _summarise_skipped(
+    plan: UndeletePlan,
+) -> tuple[dict[SkipReason, int], dict[SkipReason, list[bytes]]]:
+    """Return `UndeleteOutcome.skipped` and `UndeleteOutcome.first_skipped`."""
+    counts = {reason: count for reason in SkipReason if (count := plan.count(reason))}
+    first = {r: list(itertools.islice(plan.iter_skipped(r), _MAX_NAMED_SKIPPED)) for r in counts}
+    return counts, first
 
 
 def _check_overwrite(*, has_point: bool, is_blind: bool) -> None:
@@ -204,10 +267,10 @@ def _check_certain(found: FoundDeletion) -> None:
     """Raise `BackupError` if the operator must see a preview before the keys are restored."""
     if found.may_be_stale:
         doubt = "Only a snapshot still has the deleted keys, so their values may be stale"
-    elif found.expired:
+    elif found.unrestorable:
         doubt = (
-            "The key that vanished last cannot be restored, because its lease has expired. The "
-            "deletion before it may have been deliberate"
+            "The key that vanished last cannot be restored, because it is a lock or its lease has "
+            "expired. The deletion before it may have been deliberate"
         )
     else:
         return
@@ -247,9 +310,9 @@ def _fill_plan(
         plan.clear()
         with contextlib.ExitStack() as stack:
             source, backup = client, ""
-            if until and not past.is_in_cluster(UndeletePoint(until)):
+            if until:
                 try:
-                    source, backup = stack.enter_context(past.rebuild(UndeletePoint(until)))
+                    source, backup = stack.enter_context(past.serve(UndeletePoint(until)))
                 except BackupError as error:
                     raise BackupError(f"{error}. Preview again without until") from error
             end = PastState(source, until) if until else None
@@ -264,15 +327,20 @@ def _fill_plan(
             planner = Planner(plan, selection, source, client, overwrite=overwrite)
             return planner.run(point.revision, end), backup
 
+    return _retry_after_compaction(fill)
+
+
+def _retry_after_compaction[T](read: Callable[[], T]) -> T:
     # Kubernetes compacts every five minutes, and so may discard first the point and then `until`.
     for _ in range(2):
         with contextlib.suppress(errors.CompactedError):
-            return fill()
-    return fill()
+            return read()
+    return read()
 
 
-def _space_problem(client: Client, quota: int, needed: int) -> str:
-    """Return a message if writing `needed` bytes would raise the NOSPACE alarm, or ""."""
+def _space_problem(client: Client, quota: int, plan: UndeletePlan, findings: PlanFindings) -> str:
+    """Return a message if writing a plan would raise the NOSPACE alarm, or ""."""
+    needed = findings.size + plan.count() * _ROW_OVERHEAD
     status = client.status()
     free = max(quota - (status.db_in_use or status.db_size), 0)
     if not quota or needed <= free:
@@ -285,21 +353,24 @@ def _space_problem(client: Client, quota: int, needed: int) -> str:
     )
 
 
-def _write(client: Client, plan: UndeletePlan) -> range:
-    """Write the keys, and return `UndeleteOutcome.replaced`."""
-    writer = PlanWriter(client, plan)
+def _write(
+    client: Client, plan: UndeletePlan, space_problem: str, journal: Journal | None
+) -> None:
+    """Write the keys unless there is a `space_problem`. Only a revert has a `journal`."""
+    if space_problem:
+        raise BackupError(f"{space_problem}. Nothing was changed")
     total = plan.count()
+    if journal and total:
+        journal.prune_others()
+    writer = PlanWriter(client, plan, journal)
     try:
         writer.run()
     except errors.EtcdError as error:
-        undo = ""
-        if writer.replaced:
-            undo = f". The replaced values are those of revision {writer.replaced.start - 1}"
+        or_undo = ", or add undo to it to take back the part that was done" if journal else ""
         raise BackupError(
-            f"Stopped after {writer.written} of {total} keys: {error}. The restored keys stay. "
-            f"Run the same command again to restore the rest{undo}"
+            f"Stopped after {writer.written} of {total} keys: {error}. Those changes stay. "
+            f"Run the same command again to do the rest{or_undo}"
         ) from error
-    return writer.replaced
 
 
 def _save(plan: UndeletePlan, path: str) -> None:

@@ -1,7 +1,7 @@
 """Lists the deletes of selected keys, newest first, from etcd's history or from the archive.
 
 Locks and sessions disappear all the time, and would hide the deletion that the operator is looking
-for. So locks are ignored, and so are keys whose lease has expired: they cannot be restored. If
+for. So locks are ignored, and so are keys whose lease has expired: neither is ever restored. If
 such a key vanished after the last delete, a scan first yields a `Deletes` of no keys to say so.
 """
 
@@ -41,17 +41,17 @@ class Missing(NamedTuple):
     """The keys that one state has and a later state lacks.
 
     `keys` and `last_write` are as in `Deletes`. `samples` has a few of the keys, evenly spread.
-    `expired` is one of the keys that are not counted because their lease has expired, or b"".
+    `unrestorable` is a lock or a key with an expired lease, or b"". Such keys are not counted.
     """
 
     keys: int
     last_write: int
     samples: list[KeyValue]
-    expired: bytes = b""
+    unrestorable: bytes = b""
 
     def at(self, revision: int) -> Deletes:
         """Return these keys as the deletes of one revision."""
-        example = self.samples[0].key if self.samples else self.expired
+        example = self.samples[0].key if self.samples else self.unrestorable
         return Deletes(revision, revision, self.keys, self.last_write, example=example)
 
 
@@ -93,9 +93,9 @@ class ServerScan:
             if missing.keys:
                 step = self._describe_step(lower, upper, missing, exact_end=found is None)
                 lower = step[-1].first - 1
-            if found is None and missing.expired:
+            if found is None and missing.unrestorable:
                 after = self.compare(step[0].last, self._client, upper) if step else missing
-                if after.expired:
+                if after.unrestorable:
                     yield after.at(upper)
             if found is None and step:
                 origin = step[0].last
@@ -154,7 +154,7 @@ class ServerScan:
         keys = last_write = size = 0
         samples: list[KeyValue] = []
         stride = 1
-        expired = b""
+        unrestorable = b""
         if later is self._client and revision == later_revision:
             return Missing(0, 0, [])
         for prefix in self._selection.prefixes(self._client, revision):
@@ -164,10 +164,10 @@ class ServerScan:
                 size += _KEY_COST + len(entry.value)
                 while other and other.key < entry.key:
                     other = next(remaining, None)
-                if _is_same_key(entry, other) or not self._counts(entry):
+                if _is_same_key(entry, other) or not self._selection.restores(entry.key):
                     continue
-                if entry.lease and entry.lease not in self._leases:
-                    expired = entry.key
+                if not _is_restorable(entry.key, entry.lease, self._leases):
+                    unrestorable = entry.key
                     continue
                 if keys % stride == 0:
                     samples.append(entry)
@@ -177,10 +177,11 @@ class ServerScan:
                 keys += 1
                 last_write = max(last_write, entry.mod_revision)
         self._size = max(self._size, size)
-        return Missing(keys, last_write, samples, expired)
+        return Missing(keys, last_write, samples, unrestorable)
 
-    def _counts(self, entry: KeyValue) -> bool:
-        return not is_lock(entry.key, entry.lease) and self._selection.restores(entry.key)
+
+def _is_restorable(key: bytes, lease: int, alive: Container[int]) -> bool:
+    return not lease or (lease in alive and not is_lock(key, lease))
 
 
 def _is_same_key(entry: KeyValue, other: KeyValue | None) -> bool:
@@ -194,10 +195,10 @@ class _ArchivedDelete(msgspec.Struct):
     at: float
     keys: set[bytes] = msgspec.field(default_factory=set[bytes])
     last_write: int = 0
-    expired: bytes = b""
+    unrestorable: bytes = b""
 
     def to_deletes(self) -> Deletes:
-        example = min(self.keys, default=self.expired)
+        example = min(self.keys, default=self.unrestorable)
         return Deletes(self.revision, self.revision, len(self.keys), self.last_write, 1, example)
 
 
@@ -215,7 +216,7 @@ def iter_archived_deletes(
     found = False
     for segment, changes in segments:
         while held and segment.ended < held[0].at - _ARCHIVE_HORIZON:
-            if (each := held.popleft()).keys or each.expired:
+            if (each := held.popleft()).keys or each.unrestorable:
                 found |= bool(each.keys)
                 yield each.to_deletes()
         if found and not any(each.keys for each in held):
@@ -227,11 +228,9 @@ def iter_archived_deletes(
                 held[-1].keys.add(change.key)
                 unwritten[change.key] = held[-1]
             elif delete := unwritten.pop(change.key, None):
-                if is_lock(change.key, change.lease):
-                    delete.keys.discard(change.key)
-                elif change.lease and change.lease not in leases:
-                    delete.keys.discard(change.key)
-                    delete.expired = change.key
-                else:
+                if _is_restorable(change.key, change.lease, leases):
                     delete.last_write = max(delete.last_write, change.revision)
-    yield from (each.to_deletes() for each in held if each.keys or each.expired)
+                else:
+                    delete.keys.discard(change.key)
+                    delete.unrestorable = change.key
+    yield from (each.to_deletes() for each in held if each.keys or each.unrestorable)

@@ -103,8 +103,8 @@ class FoundDeletion(msgspec.Struct, frozen=True):
         revision: the last revision before the deletion, or the closest that a snapshot has.
         latest: the deletion, or None if only a snapshot shows that keys are missing.
         earlier: the deletions shortly before that, newest first.
-        expired: a key that vanished later and whose lease has expired, or b"". Its deletion may
-            be the mistake that the operator has in mind.
+        unrestorable: a lock or a key with an expired lease that vanished later, or b"". Its
+            deletion may be the mistake that the operator has in mind.
         may_be_stale: the keys may have been written between `revision` and their deletion.
         warnings: what could not be searched, and could have changed the result.
     """
@@ -112,7 +112,7 @@ class FoundDeletion(msgspec.Struct, frozen=True):
     revision: int
     latest: Deletion | None = None
     earlier: tuple[Deletion, ...] = ()
-    expired: bytes = b""
+    unrestorable: bytes = b""
     may_be_stale: bool = False
     warnings: tuple[str, ...] = ()
 
@@ -133,7 +133,7 @@ class Search:
         self._selection = selection
         self._clock = RevisionClock(past, trend_file)
         self._leases = bulk.lease_ids(client.transport)
-        self._expired = b""
+        self._unrestorable = b""
         self._compacted = 0  # the start of the cluster's history, once the search has got there
         self._reached = newest  # every delete after this revision has been looked for
         self._warnings: list[str] = []
@@ -149,7 +149,7 @@ class Search:
             return self._list(self._iter_deletes(), MAX_EARLIER)
 
     def _list(self, deletes: Iterable[Deletes], count: int) -> tuple[Deletion, ...]:
-        deletions = grouping.iter_deletions(self._without_expired(deletes), self._clock.locate)
+        deletions = grouping.iter_deletions(self._only_restorable(deletes), self._clock.locate)
         found = list(itertools.islice(deletions, count))
         # A lone delete needs no time, and so does not wait for the archive.
         if len(found) == 1 and found[0].requests == 1:
@@ -160,15 +160,15 @@ class Search:
             for each, period in zip(found, periods, strict=True)
         )
 
-    def _without_expired(self, deletes: Iterable[Deletes]) -> Iterator[Deletes]:
-        """Pass on the deletes that can be undone, and record an expired key that follows them."""
+    def _only_restorable(self, deletes: Iterable[Deletes]) -> Iterator[Deletes]:
+        """Pass on the deletes that can be undone. Record any other key that vanished later."""
         is_newest = True
         for each in deletes:
             if each.keys:
                 is_newest = False
                 yield each
             elif is_newest:
-                self._expired = self._expired or each.example
+                self._unrestorable = self._unrestorable or each.example
 
     def _group(self, deletes: Iterable[Deletes]) -> FoundDeletion | None:
         if not (found := self._list(deletes, 1 + MAX_EARLIER)):
@@ -178,38 +178,52 @@ class Search:
         is_certain = bool(earlier) and earlier[0].deletes.last > self._compacted
         warnings = () if is_certain else tuple(self._warnings)
         revision = latest.deletes.first - 1
-        return FoundDeletion(revision, latest, tuple(earlier), self._expired, warnings=warnings)
+        return FoundDeletion(
+            revision, latest, tuple(earlier), self._unrestorable, warnings=warnings
+        )
 
     def _iter_deletes(self) -> Iterator[Deletes]:
+        """Yield the deletes in the cluster's history and then in the archive, newest first."""
+        earliest: Deletes | None = None
+        for each in self._iter_cluster_deletes():
+            if each.keys:
+                earliest = each
+            yield each
+        self._compacted = self._reached
+        if self._compacted == 1:  # etcd has its whole history.
+            return
+        if earliest is None:
+            yield from self._iter_archived_deletes(after=0)
+        elif earliest.may_begin_before(self._compacted):
+            yield from self._iter_archived_deletes(after=earliest.first - scans.HORIZON)
+            if self._reached == self._compacted:  # The archive did not help.
+                self._warnings.append(
+                    "More keys may have been deleted just before, because etcd's history begins "
+                    f"at revision {self._compacted}. To check, preview the revision of an earlier "
+                    "backup from list-backups"
+                )
+
+    def _iter_cluster_deletes(self) -> Iterator[Deletes]:
+        """Yield the deletes in etcd's history, and move `_reached` back to where that begins."""
         scan = ServerScan(self._client, self._selection, self._leases)
-        earliest = None
         while (oldest := scan.find_oldest_revision(self._reached)) < self._reached:
             # After a compaction, continue with the history that is left.
             with contextlib.suppress(errors.CompactedError):
                 for each in scan.iter_deletes(oldest, self._reached):
                     if each.keys:
-                        earliest = each
                         self._reached = each.first - 1
                     yield each
                 self._reached = oldest
-        compacted = self._compacted = self._reached
-        if compacted == 1 or (earliest and not earliest.may_begin_before(compacted)):
-            return
+
+    def _iter_archived_deletes(self, after: int) -> Iterator[Deletes]:
+        """Yield the archive's deletes from `_reached` back to about the revision `after`."""
         try:
-            with self._past.read_archive(compacted, self._selection.restores) as segments:
-                floor = earliest.first - scans.HORIZON if earliest else 0
-                near = itertools.takewhile(
-                    lambda s: s.segment.last > floor, self._track_gaps(segments)
-                )
-                yield from scans.iter_archived_deletes(near, self._leases)
+            with self._past.read_archive(self._reached, self._selection.restores) as segments:
+                tracked = self._track_gaps(segments)
+                recent = itertools.takewhile(lambda each: each.segment.last > after, tracked)
+                yield from scans.iter_archived_deletes(recent, self._leases)
         except errors.Error as error:
             self._warnings.append(f"The archive could not be searched: {error}")
-        if earliest and self._reached == compacted:
-            self._warnings.append(
-                "More keys may have been deleted just before, because etcd's history begins at "
-                f"revision {compacted}. To check, preview the revision of an earlier backup from "
-                "list-backups"
-            )
 
     def _track_gaps(self, segments: Iterable[SegmentChanges]) -> Iterator[SegmentChanges]:
         """Pass the segments on. Move `_reached` back as far as the first gap, and warn of it."""
@@ -243,7 +257,7 @@ class Search:
             return FoundDeletion(revision, may_be_stale=True, warnings=warnings)
         # If keys are missing, the very next revision deleted them. The snapshot also holds the
         # history that had not been compacted when it was taken.
-        latest = [missing.at(revision + 1)] if missing.keys or missing.expired else []
+        latest = [missing.at(revision + 1)] if missing.keys or missing.unrestorable else []
         self._reached = scan.find_oldest_revision(revision)
         return self._group(itertools.chain(latest, scan.iter_deletes(self._reached, revision)))
 
@@ -296,5 +310,7 @@ class Search:
             "Locks and keys whose lease has expired cannot be restored",
             "Check the selection. If the keys existed only briefly or were deleted earlier, give "
             "a time or a revision at which they existed",
+            "If they were overwritten, give a time or a revision at which they were right, and "
+            "add overwrite",
             "Nothing was changed",
         ])  # fmt: skip

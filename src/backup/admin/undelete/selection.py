@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import fnmatch
 import functools
+import glob
 import itertools
 import re
 from typing import TYPE_CHECKING
@@ -11,6 +12,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from backup.admin.undelete import kubernetes
+from cluster.access.model import CHARM_PREFIX
 from errors import BackupError
 from values.invalid import quote
 
@@ -24,8 +26,7 @@ _KIND = re.compile(r"(namespaces?|ns)/")  # as in the output of `kubectl get -o 
 _WILDCARD = re.compile(rb"[*?[]")
 _ELECTION_RESOURCES = (b"leases/", b"masterleases/")
 _LOCK_WORD = re.compile(rb"(?<![a-z])(locks?|mutex|leader|elections?)(?![a-z])", re.IGNORECASE)
-# The prefix of the charm's own keys, which are used to elect the unit that takes backups.
-_CHARM_PREFIX = b"/etcd-charm/"
+_LOCK_QUEUE = re.compile(rb"/(read|write|waiters)/[0-9]{19}\Z")  # ends in Unix nanoseconds
 
 
 class Selection(msgspec.Struct, frozen=True, dict=True):
@@ -114,6 +115,10 @@ class Selection(msgspec.Struct, frozen=True, dict=True):
         """Return whether a key is selected, and is not skipped because of its name."""
         return self.selects(key) and not self.excludes(key) and not self.is_transient(key)
 
+    def names(self, key: bytes) -> bool:
+        """Return whether the operator gave a key's whole name, as `prefix` or in `include`."""
+        return key == self.prefix or key in self.include or glob.escape(key) in self.include
+
     def excludes(self, key: bytes) -> bool:
         """Return whether a key matches an `exclude` pattern."""
         return bool(self.exclude) and _matches(self.exclude, key)
@@ -121,8 +126,8 @@ class Selection(msgspec.Struct, frozen=True, dict=True):
     def is_transient(self, key: bytes) -> bool:
         """Return whether a key is skipped because it is short-lived.
 
-        This applies to the elections of Kubernetes and of the charm. It also applies to Kubernetes
-        events, unless the operator named them in `prefix` or `include`.
+        This applies to the charm's own keys, and to Kubernetes elections. It also applies to
+        Kubernetes events, unless the operator named them in `prefix` or `include`.
         """
         return key.startswith(self._transient_prefixes)
 
@@ -132,7 +137,7 @@ class Selection(msgspec.Struct, frozen=True, dict=True):
             part for text in (self.prefix, *self.include) for part in re.split(rb"[/*]", text)
         }
         resources = _ELECTION_RESOURCES + (() if b"events" in named else (b"events/",))
-        return (_CHARM_PREFIX, *(self.root + name for name in resources))
+        return (CHARM_PREFIX.encode(), *(self.root + name for name in resources))
 
 
 def is_lock(key: bytes, lease: int) -> bool:
@@ -140,9 +145,12 @@ def is_lock(key: bytes, lease: int) -> bool:
 
     Clients release a lock by deleting its key, and often keep the lease. If the key came back, it
     would block all other clients. etcd's own locks and elections end the key in the hexadecimal ID
-    of its lease. Other clients use a fixed name, such as Patroni's `leader` or `/locks/NAME`.
+    of its lease, and its `RWMutex` and `DoubleBarrier` in a time. Other clients use a fixed name,
+    such as Patroni's `leader` or `/locks/NAME`.
     """
-    return bool(lease) and (key.endswith(b"/%x" % lease) or bool(_LOCK_WORD.search(key)))
+    if not lease:
+        return False
+    return key.endswith(b"/%x" % lease) or bool(_LOCK_QUEUE.search(key) or _LOCK_WORD.search(key))
 
 
 def _parse_patterns(texts: Iterable[str]) -> tuple[bytes, ...]:

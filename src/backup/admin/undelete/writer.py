@@ -13,7 +13,9 @@ from etcd.client import bulk
 from etcd.client.bulk import NewKey
 
 if TYPE_CHECKING:
+    from backup.admin.undelete.journal import Journal
     from etcd.client.api import Client
+    from etcd.client.responses import KeyValue
 
 _MAX_KEYS = 128  # the most keys in one transaction; etcd's default for max-txn-ops
 _MAX_BYTES = 1 << 20  # the most bytes in one transaction; below etcd's default max-request-bytes
@@ -28,15 +30,15 @@ class PlanWriter:
 
     Attributes:
         written: the number of keys written so far.
-        replaced: the revisions from the first to the last write that replaced a value.
     """
 
-    def __init__(self, client: Client, plan: UndeletePlan) -> None:
+    def __init__(self, client: Client, plan: UndeletePlan, journal: Journal | None) -> None:
+        """Prepare to write. Each transaction gets an entry in `journal`, if there is one."""
         self.written = 0
-        self.replaced = range(0)
+        self._journal = journal
         self._transport = client.transport
         self._plan = plan
-        self._max_keys = _MAX_KEYS
+        self._max_keys = _MAX_KEYS - 1 if journal else _MAX_KEYS
         self._max_bytes = _MAX_BYTES
 
     def run(self) -> None:
@@ -72,21 +74,16 @@ class PlanWriter:
 
     def _write(self, batch: _Batch) -> None:
         while batch:
+            record = [self._journal.make_entry()] if self._journal else []
             try:
-                revision = bulk.write_all(self._transport, list(batch.values()))
+                revision = bulk.write_all(self._transport, [*batch.values(), *record])
             except errors.RefusedError as error:
                 batch = self._handle_rejection(batch, error)
                 continue
             if revision:
-                self._record(list(batch.values()), revision)
+                self.written += len(batch)
                 return
             batch = self._without_changed(batch)
-
-    def _record(self, entries: list[NewKey], revision: int) -> None:
-        self.written += len(entries)
-        if any(entry.replaces for entry in entries):
-            known = self.replaced or range(revision, revision + 1)
-            self.replaced = range(min(known.start, revision), max(known.stop, revision + 1))
 
     def _without_changed(self, batch: _Batch) -> _Batch:
         """Return the keys of a batch that have not changed since the plan was made.
@@ -99,9 +96,9 @@ class PlanWriter:
             current = bulk.get(self._transport, entry.key)
             if (current.mod_revision if current else 0) == entry.replaces:
                 left[number] = entry
-            elif current and current.value == entry.value:
+            elif _is_applied(entry, current):
                 # An earlier attempt wrote it, but the response was lost.
-                self._record([entry], current.mod_revision)
+                self.written += 1
             else:
                 self._plan.skip(
                     number, SkipReason.WRITTEN_LATER if entry.replaces else SkipReason.EXISTS
@@ -134,6 +131,13 @@ class PlanWriter:
         items = list(batch.items())
         self._write(dict(items[: len(items) // 2]))
         return dict(items[len(items) // 2 :])
+
+
+def _is_applied(entry: NewKey, current: KeyValue | None) -> bool:
+    """Return whether a key is in the state that `entry` would put it in."""
+    if current is None:
+        return entry.deletes
+    return not entry.deletes and (current.value, current.lease) == (entry.value, entry.lease)
 
 
 def _needs_own_revision(entry: NewKey) -> bool:
