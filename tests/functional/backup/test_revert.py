@@ -7,7 +7,8 @@ import time
 import archive_site
 import pytest
 
-from backup.admin.undelete import writer
+import errors
+from backup.admin.undelete import journal, writer
 from backup.admin.undelete.procedure import Site
 from commands import etcd_admin
 from commands.backups import undelete
@@ -30,7 +31,18 @@ class Cluster:
         """Run a command from the output, as `etcd-admin` parses it."""
         given = vars(etcd_admin.build_parser().parse_args(shlex.split(command)[2:]))
         del given["command"], given["output"]
-        return self.run(**{"overwrite": False, **given})
+        return self.run(**{"overwrite": False, **given, "prefix": given["prefix"] or ""})
+
+    def follow_preview(self, command):
+        return self.follow(self.follow(command).data["run"])
+
+    def revert(self, revision, **parameters):
+        return self.follow(self.run(revision=revision, **parameters).data["run"])
+
+    def state(self) -> dict[str, tuple[str, int]]:
+        """Return each key's value and lease."""
+        entries = self.client.iter_prefix("/app/")
+        return {e.key.decode()[5:]: (e.value.decode(), e.lease) for e in entries}
 
     def put(self, lease=0, **values) -> int:
         return max(self.client.put(f"/app/{name}", text, lease) for name, text in values.items())
@@ -72,8 +84,114 @@ def test_revert_replaces_only_what_the_preview_listed(cluster):
     assert cluster.follow(preview.data["run"]).data["restored"] == 0
 
     cluster.put(same="4")
-    cluster.follow(cluster.follow(done.data["undo"]).data["run"])
-    assert cluster.values() == {**reverted, "bad": "2", "same": "4"}
+    undone = cluster.follow_preview(done.data["undo"])
+    assert (undone.data["overwritten"], undone.data["undeleted"]) == (["/app/bad"], ["/app/gone"])
+    assert cluster.values() == {"bad": "2", "fixed": "3", "late": "3", "same": "4", "new": "2"}
+    assert cluster.follow_preview(done.data["undo"]).data["restored"] == 0
+
+
+def test_undo_takes_back_every_run_of_a_killed_revert_and_no_write_of_a_client(
+    cluster, monkeypatch
+):
+    names = [f"{number:02}" for number in range(40)]
+    good = cluster.put(**dict.fromkeys(names, "good"))
+    cluster.put(**dict.fromkeys(names[::2], "bad"))
+    for name in names[1::2]:
+        cluster.client.delete(f"/app/{name}")
+    expected = cluster.values()
+    command = cluster.run(revision=good).data["run"]
+    write_all, revisions = bulk.write_all, []
+
+    def write_as_client(name, value):
+        cluster.put(**{name: value})
+        expected[name] = value
+
+    def write_beside_clients(*arguments):
+        revisions.append(write_all(*arguments))
+        write_as_client(f"busy-{len(revisions) % 3}", str(len(revisions)))
+        if len(revisions) == 2:
+            raise KeyboardInterrupt
+        if len(revisions) == 4:
+            raise errors.UnreachableError("the response is lost", sent=True)
+        return revisions[-1]
+
+    with monkeypatch.context() as patch:
+        patch.setattr(writer, "_MAX_KEYS", 5)
+        patch.setattr(bulk, "write_all", write_beside_clients)
+        with pytest.raises(KeyboardInterrupt):
+            cluster.follow(command)
+        for name in ("00", "01", "38", "39"):  # The revert has reached only the first two.
+            write_as_client(name, "good")
+        with pytest.raises(BackupError, match="undo"):
+            cluster.follow(command)
+        done = cluster.follow(command)
+    assert {cluster.values()[name] for name in names} == {"good"}
+    write_as_client("02", "theirs")
+    cluster.client.delete("/app/04")
+    del expected["04"]
+
+    undone = cluster.follow_preview(done.data["undo"])
+    assert cluster.values() == expected and undone.data["restored"] == 34
+    assert skipped(undone)["02"] == skipped(undone)["04"] == "written-later"
+
+
+def test_undo_needs_only_the_command_of_its_revert(cluster, monkeypatch):
+    monkeypatch.setattr(journal, "MAX_JOURNALS", 2)
+    good = cluster.put(a="1", b="1", c="1")
+    bad = cluster.put(a="2", b="2", c="2")
+    first, second, third = (
+        cluster.run(revision=good, until=bad, include=[pattern]).data["run"]
+        for pattern in ("/app/a", "/app/b", "/app/")
+    )
+    with pytest.raises(BackupError, match="no revert"):
+        cluster.follow(f"{first} --undo")
+    for command in (first, second, third):
+        cluster.follow(command)
+    cluster.follow(f"{third} --undo")
+    assert cluster.values() == {"a": "1", "b": "1", "c": "2"}
+    cluster.follow(f"{second} --undo")
+    with pytest.raises(BackupError, match="no revert"):
+        cluster.follow(f"{first} --undo")
+    with pytest.raises(BackupError, match="revision and until"):
+        cluster.run(revision=good, undo=True, confirm=True)
+    assert cluster.values() == {"a": "1", "b": "2", "c": "2"}
+
+
+def test_revert_and_undo_bring_back_leases(cluster):
+    alive, ending = cluster.client.grant(600), cluster.client.grant(600)
+    cluster.put(attached="v", doomed="v")
+    cluster.put(ending, orphan="v")
+    good = cluster.put(alive, detached="v")
+    cluster.put(alive, attached="v")
+    cluster.put(ending, doomed="v")
+    cluster.put(detached="v", orphan="v")
+    done = cluster.revert(good)
+    leases = {"attached": 0, "doomed": 0, "detached": alive, "orphan": ending}
+    assert cluster.state() == {name: ("v", lease) for name, lease in leases.items()}
+
+    cluster.client.revoke(ending)
+    undone = cluster.follow_preview(done.data["undo"])
+    assert cluster.state() == {"attached": ("v", alive), "doomed": ("v", 0), "detached": ("v", 0)}
+    assert skipped(undone)["doomed"] == "lease-expired"
+
+
+@pytest.mark.parametrize("is_patroni", [True, False])
+def test_revert_leaves_the_state_of_a_running_client_unless_it_is_named(cluster, is_patroni):
+    lease = cluster.client.grant(600)
+    cluster.put(lease, member="1")
+    cluster.put(initialize="7312345678901234567" if is_patroni else "yes")
+    good = cluster.put(config="1", status="1", sync="1")
+    cluster.put(lease, member="2")
+    cluster.put(config="2", status="2")
+    cluster.client.delete("/app/sync")
+    left = ["member", "status", "sync"] if is_patroni else ["member"]
+    assert skipped(cluster.revert(good)) == dict.fromkeys(left, "in-use")
+    assert cluster.values()["config"] == "1" and cluster.values()["member"] == "2"
+
+    assert skipped(cluster.run(revision=good, include=["/app/mem*"])) == {"member": "in-use"}
+    cluster.revert(good, prefix="/app/member")
+    cluster.revert(good, prefix="", include=["/app/status,/app/sync"])
+    assert {cluster.values()[name] for name in left} == {"1"}
 
 
 def test_revert_needs_a_point_in_time_and_a_preview(cluster):
@@ -114,14 +232,15 @@ def test_revert_leaves_elections_and_dead_or_replaced_objects(cluster):
     cluster.client.revoke(expired)
     dying = kubernetes_object("y", 2, deletionTimestamp="2026-12-18T19:00:00Z")
     bad = cluster.put(replaced=kubernetes_object("z", 2), dying=dying)
-    expected = {**cluster.values(), "member": "a"}
+    expected = cluster.state()
     assert skipped(cluster.run(revision=good, until=bad, confirm=True)) == {
         "leader": "lock",
+        "member": "in-use",
         "session": "lease-expired",
         "replaced": "created",
         "dying": "terminating",
     }
-    assert cluster.values() == expected and cluster.client.get("/app/member").lease == first
+    assert cluster.state() == expected
 
 
 def test_preview_lists_every_key_that_an_action_result_can_hold(cluster):
@@ -158,5 +277,5 @@ def test_revert_and_its_undo_survive_compactions_with_the_archive(cluster):
     done = cluster.follow(preview.data["run"])
     assert cluster.values() == {"a": "1", "b": "3"}
     compact()
-    cluster.follow(cluster.follow(done.data["undo"]).data["run"])
+    cluster.follow_preview(done.data["undo"])
     assert cluster.values() == {"a": "2", "b": "3"}

@@ -97,13 +97,14 @@ def test_watchers_see_each_change_of_a_revert(site, encrypted):
         assert len({metadata["resourceVersion"] for _, metadata, _ in found}) == count
         return [(kind, metadata["name"], data["value"]) for kind, metadata, data in found]
 
-    def confirm(preview):
+    def confirm(preview, undo=False):
         given = dict(word[2:].split("=") for word in preview["run"].split() if "=" in word)
         return run(
             site,
             revision=int(given["revision"]),
             until=int(given["until"]),
             overwrite=True,
+            undo=undo,
             confirm=True,
         )
 
@@ -133,8 +134,9 @@ def test_watchers_see_each_change_of_a_revert(site, encrypted):
             }
             write("a", "edited")  # The API server can go on from a reverted object.
             assert take(events, 1) == [("MODIFIED", "a", "edited")]
-            confirm({"run": done["undo"]})
-            assert take(events, 2) == [("MODIFIED", name, "bad") for name in "bc"]
+            confirm(preview, undo=True)
+            undone = [("MODIFIED", name, "bad") for name in "cb"]
+            assert take(events, 3) == [("DELETED", "gone", "good"), *undone]
 
 
 def test_undelete_reports_reused_addresses_and_garbage_collected_objects(site):

@@ -15,6 +15,7 @@ from backup.admin.undelete import grouping, scans
 from backup.admin.undelete.procedure import Site
 from backup.local.catalog import LocalCatalog
 from backup.local.store import LocalStore
+from backup.pitr.archive import Archive
 from commands.backups import undelete
 from errors import BackupError
 from etcd import proto
@@ -95,7 +96,7 @@ def cluster(tmp_path, authority, local):
 
 def test_search_finds_deletions_in_the_history_of_etcd(cluster):
     cluster.put("abc", "old")
-    with pytest.raises(BackupError, match="no deletion"):
+    with pytest.raises(BackupError, match=r"no deletion.*add overwrite"):
         cluster.undelete(confirm=True)
     cluster.put(["retired"])
     before_retiring = cluster.client.revision()
@@ -235,7 +236,12 @@ def test_released_lock_or_election_is_never_revived(cluster, words):
     assert int(key.rpartition("/")[2], 16) in bulk.lease_ids(cluster.client.transport)
     done = cluster.undelete(revision=held, confirm=True)
     assert cluster.values() == {} and done["skipped"] == [{"key": key, "reason": "lock"}]
-    assert cluster.undelete(confirm=True)["keys"] == ["/app/config"]
+    # The mistake may be the deletion of the lock, and the earlier deletion may be deliberate.
+    with pytest.raises(BackupError, match="is a lock"):
+        cluster.undelete(confirm=True)
+    preview = cluster.undelete()
+    assert key in preview["warning"] and cluster.values() == {}
+    assert cluster.follow(preview["run"])["keys"] == ["/app/config"]
     acquire_and_release()
 
 
@@ -333,10 +339,36 @@ def test_search_continues_in_the_archive(cluster, monkeypatch, compacted):
             return read(transport, prefix, revision, **options)
 
         monkeypatch.setattr(bulk, "iter_prefix", compact_and_read)
-    done = cluster.undelete(confirm=True)
+    preview = cluster.undelete()
     assert not cluster.client.has_revision(before)
-    assert done["revision"] == str(before) and "warning" not in done
+    assert preview["revision"] == str(before)
+    assert preview["warning"].startswith(f"/app/job/{lease:x} vanished")
+    cluster.follow(preview["run"])
     assert cluster.values() == dict.fromkeys("abcd", "last")
+
+
+@pytest.mark.slow
+def test_preview_from_the_archive_lists_the_store_once(cluster, monkeypatch):
+    cluster.use_remote()
+    cluster.site.start_archiver(cluster.site.back_up())
+    before = cluster.put("ab")
+    cluster.site.wait_archived(before)
+    time.sleep(2)  # The archiver polls the revision every second.
+    then = time.time()
+    time.sleep(1)
+    cluster.delete("ab")
+    cluster.site.wait_archived(cluster.client.put("/other", "v"))
+    cluster.compact()
+    list_segments, listings = Archive.list_segments, []
+
+    def count_listing(*arguments):
+        listings.append(arguments)
+        return list_segments(*arguments)
+
+    monkeypatch.setattr(Archive, "list_segments", count_listing)
+    for point in ({}, {"revision": before}, {"time_text": str(then), "overwrite": True}):
+        listings.clear()
+        assert (cluster.undelete(**point)["restored"], len(listings)) == (2, 1)
 
 
 @pytest.mark.slow

@@ -101,6 +101,15 @@ class Patroni:
         self.await_renewals(2)
         self.control("resume", "--wait")
 
+    def fail_over(self) -> None:
+        """Stop the primary until the replica has taken over, and then start it as a replica."""
+        self._processes[PRIMARY].terminate()
+        self._processes[PRIMARY].wait(60)
+        recovering = "select pg_is_in_recovery()"
+        self.wait_for("the promotion", lambda: self.query(REPLICA, recovering) == "f")
+        self._start(PRIMARY)
+        self.wait_for("the former primary", lambda: self.query(PRIMARY, recovering) == "t")
+
     def stop(self) -> None:
         """Stop Patroni, and then the PostgreSQL servers, which outlive it."""
         for name, process in self._processes.items():
@@ -123,22 +132,22 @@ class Patroni:
         done = self._run(str(self._postgres / "psql"), *where, "-XAtc", sql)
         return (done.stdout + done.stderr).strip()
 
-    def primary_identity(self) -> str:
+    def primary_identity(self, primary: str = PRIMARY) -> str:
         """Return the primary's start time and timeline. A demotion or a failover changes them."""
         timeline = "left(pg_walfile_name(pg_current_wal_lsn()), 8)"
-        return self.query(PRIMARY, f"select pg_postmaster_start_time(), {timeline}")
+        return self.query(primary, f"select pg_postmaster_start_time(), {timeline}")
 
-    def assert_replicates(self) -> None:
+    def assert_replicates(self, primary: str = PRIMARY, replica: str = REPLICA) -> None:
         """Write a row on the primary, and wait until the replica has it."""
         row = secrets.token_hex(8)
-        assert self.query(PRIMARY, f"insert into orders values ('{row}')") == "INSERT 0 1"
+        assert self.query(primary, f"insert into orders values ('{row}')") == "INSERT 0 1"
         select = f"select id from orders where id = '{row}'"
-        self._wait_for("the replica", lambda: self.query(REPLICA, select) == row)
+        self.wait_for("the replica", lambda: self.query(replica, select) == row)
 
     def await_renewals(self, count: int) -> None:
         """Wait until the primary has renewed its leader key in etcd `count` more times."""
         goal = self.log(PRIMARY).count(_RENEWED) + count
-        self._wait_for("the leader key", lambda: self.log(PRIMARY).count(_RENEWED) >= goal)
+        self.wait_for("the leader key", lambda: self.log(PRIMARY).count(_RENEWED) >= goal)
 
     def log(self, name: str) -> str:
         """Return a node's log, over all of its restarts."""
@@ -148,9 +157,10 @@ class Patroni:
         ends = (self.log(name).splitlines()[-_LOG_LINES:] for name in self._processes)
         return "\n\n".join("\n".join(lines) for lines in ends)
 
-    def _wait_for(self, what: str, check: Callable[[], bool]) -> None:
+    def wait_for(self, what: str, check: Callable[[], bool]) -> None:
+        """Wait until `check` passes, or fail with the end of both logs."""
         try:
-            eventually(check, timeout=30)
+            eventually(check, timeout=60)
         except AssertionError as error:
             raise AssertionError(f"waiting for {what}\n{self._log_ends()}") from error
 
