@@ -826,8 +826,15 @@ undelete:
       type: boolean
       default: false
       description: |
-        Also put back the values that were overwritten since the time or revision. Keys that were
-        created since then, or written after the preview, are left alone.
+        Also put back the values and leases that were overwritten since the time or revision. Keys
+        that were created since then, or written after the preview, are left alone. So are the keys
+        of a running client, unless prefix or include gives the whole name.
+    undo:
+      type: boolean
+      default: false
+      description: |
+        Take back a revert, even an interrupted one. Add this to the revert's own command. Keys that
+        a client has written since are left alone.
     until:
       type: integer
       minimum: 1
