@@ -150,6 +150,7 @@ class EtcdCharm(ops.CharmBase):
 
     def _on_event(self, event: ops.EventBase) -> None:
         """Claim the machine, install what is missing, and reconcile."""
+        self._trace_client(event)
         self.haproxy.ensure_address()
         if self._ignores(event):
             return
@@ -185,6 +186,15 @@ class EtcdCharm(ops.CharmBase):
             self._status = unit_status.from_error(error)
             failures.schedule_retry(self, self.peers, event, error)
         self._status = failures.report_install_error(self._status)
+
+    def _trace_client(self, event: ops.EventBase) -> None:
+        """Record what helps to tell a client's connections from others, once it loses access."""
+        if not isinstance(event, ops.RelationEvent) or isinstance(event, ops.RelationChangedEvent):
+            return
+        if event.relation.name in (db.Db.NAME, etcd_client.ENDPOINT):
+            from hook.certificates import cutoffs, db_clients
+
+            cutoffs.trace(event, lambda: db_clients.has_certificate(self.peers, event.relation.id))
 
     def _save_last_writes(self) -> None:
         """If this unit's removal ends the cluster, get its last writes off the machine.

@@ -18,6 +18,7 @@ from cluster.model import generation
 from cluster.model.advisory import Advisory, Topic
 from etcd.faults import crashes
 from etcd.server import host
+from hook.certificates import cutoffs
 from hook.context import option_advice
 from keeper import disk_watch
 from keeper.maintenance import store as maintenance_store
@@ -70,13 +71,14 @@ def check_machine(unit: str) -> Iterator[Advisory]:
 
 
 def check_unit(node: Node, related: Collection[str]) -> Iterator[Advisory]:
-    """Yield the advisories on the options and the data. `related` names the endpoints in use."""
+    """Yield the advisories on options, clients and data. `related` names the endpoints in use."""
     record = node.peers.generation()
     began_empty = record is not None and record.source is generation.Source.NEW
     deployment = option_advice.Deployment(
         node.application, related, node.peers.planned(), began_empty
     )
     yield from option_advice.list_advisories(node.settings, node.options, deployment)
+    yield cutoffs.advise(node)
     if procfs.is_in_memory(node.root.path):
         yield Advisory(
             Topic.DATA_IN_MEMORY,

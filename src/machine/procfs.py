@@ -57,6 +57,13 @@ def connections() -> set[tuple[tuple[str, int], tuple[str, int]]]:
     return {(_decode_socket(row[1]), _decode_socket(row[2])) for row in rows}
 
 
+def accepted_sockets(port: int) -> set[tuple[str, int]]:
+    """Return the remote address and the inode of each accepted TCP connection to a local port."""
+    rows = _read_tcp_rows(_PROC / "self", _TCP_ESTABLISHED)
+    accepted = (row for row in rows if row[1].endswith(f":{port:04X}") and row[9] != "0")
+    return {(_decode_socket(row[2])[0], int(row[9])) for row in accepted}
+
+
 def _read_tcp_rows(process: pathlib.Path, state: str) -> list[list[str]]:
     """Return the columns of each TCP socket in this state, in a process's network namespace."""
     lines: list[str] = []

@@ -11,6 +11,8 @@ number to find a unit that still exists.
 
 from __future__ import annotations
 
+import contextlib
+import ipaddress
 import re
 from collections.abc import Iterable
 
@@ -18,7 +20,7 @@ import ops
 from msgspec import structs
 
 import records
-from relations import liveness
+from relations import fields, liveness
 from relations.peer import network
 
 _REMOTE_APPLICATION = re.compile(r"remote-[0-9a-f]{32}")
@@ -27,6 +29,18 @@ _REMOTE_APPLICATION = re.compile(r"remote-[0-9a-f]{32}")
 def is_remote_application(name: str) -> bool:
     """Return whether `name` is Juju's alias for a related application in another model."""
     return _REMOTE_APPLICATION.fullmatch(name) is not None
+
+
+def read_addresses(relation: ops.Relation, unit: ops.Unit) -> frozenset[str]:
+    """Return the IP addresses that Juju has published for a client's unit, if they can be read."""
+    found: set[str] = set()
+    with contextlib.suppress(ops.ModelError, KeyError):
+        bag = relation.data[unit]
+        for key in ("ingress-address", "private-address", "egress-subnets"):
+            for text in fields.read_or_ignore(bag, key).split(","):
+                with contextlib.suppress(ValueError):
+                    found.add(str(ipaddress.ip_interface(text.strip()).ip))
+    return frozenset(found)
 
 
 class Credentials(records.Redacted, frozen=True):
@@ -71,6 +85,17 @@ class ClientEndpoint(liveness.Endpoint):
     @property
     def _cross_model_relations(self) -> list[ops.Relation]:
         return [r for r in self._relations if r.app and is_remote_application(r.app.name)]
+
+    def client_addresses(self) -> dict[int, list[frozenset[str]]]:
+        """Return the addresses of each client unit in this model, by relation ID.
+
+        The units of another model are left out, because many machines may share their address.
+        """
+        remote = self._cross_model_relations
+        return {
+            each.id: [] if each in remote else [read_addresses(each, unit) for unit in each.units]
+            for each in self._relations
+        }
 
     def cross_model_addresses(self) -> dict[str, str]:
         """Return the address at which each client in another model reaches this unit.

@@ -22,11 +22,14 @@ _UNIT = re.compile(r"[a-z][a-z0-9-]{0,62}/[0-9]{1,9}")
 _SIGNER = re.compile(r"[0-9a-f]{0,64}")
 _MAX_NAME_LENGTH = 64  # characters of a common name
 MAX_VALID = 500
-"""No certificate is issued while this many are valid, because each must stay revocable."""
+"""No certificate is issued while this many are valid, because each must stay revocable.
+
+The successor of a user's only certificate is still issued, so at most twice as many are valid.
+"""
 MAX_PER_UNIT = 100
 """The length beyond which a unit's own list keeps only valid certificates."""
 # In characters. An entry can be long, because JSON needs six characters for a non-ASCII letter.
-_MAX_TEXT_LENGTH = 4096 * MAX_VALID
+_MAX_TEXT_LENGTH = 2 * 4096 * MAX_VALID
 
 
 class Access(NamedTuple):

@@ -213,17 +213,15 @@ def plan_account(
         yield AuthChange(AuthOperation.GRANT_ROLE, user, ROOT)
 
 
-def narrows_access(etcd: AuthStore, accounts: Mapping[str, Account]) -> bool:
-    """Return whether a user that stays will lose keys that it can read now."""
+def list_narrowed_users(etcd: AuthStore, accounts: Mapping[str, Account]) -> Iterator[str]:
+    """Yield each user that stays, but will lose keys that it can read now."""
     for user, account in accounts.items():
         if account.admin or user not in etcd.permissions or etcd.is_foreign(user):
             continue
-        if ROOT in etcd.user_roles.get(user, ()):
-            return True
-        for old in etcd.permissions[user]:
-            if not any(_covers(new, old) for new in account.permissions):
-                return True
-    return False
+        before, after = etcd.permissions[user], account.permissions
+        kept = all(any(_covers(new, old) for new in after) for old in before)
+        if ROOT in etcd.user_roles.get(user, ()) or not kept:
+            yield user
 
 
 def _covers(new: Permission, old: Permission) -> bool:

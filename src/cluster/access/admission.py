@@ -1,8 +1,9 @@
 """Accepts or rejects requests on the `etcd-client` endpoint.
 
 A user name and a prefix belong to the relation that was granted them first. Two prefixes may
-overlap only if the shorter of them is in the option `shared-prefixes`. A request that becomes
-invalid keeps its previous grant, so that a bad renewal does not cut off a running application.
+overlap only if the shorter of them is in the option `shared-prefixes`. That option is also the
+operator's consent to a prefix that holds another's keys. A request that becomes invalid keeps its
+previous grant, so that a bad renewal does not cut off a running application.
 """
 
 from __future__ import annotations
@@ -213,6 +214,12 @@ class Admission:
                     f"the prefix {prefix!r} overlaps {owner}",
                     f"{_OTHER_PREFIX}, or add {unlisted[0]!r} to etcd's option shared-prefixes",
                 )
+        if request.key in view.occupied:
+            return Rejection(
+                Refusal.PREFIX,
+                f"the prefix {prefix!r} holds keys that may be another client's",
+                f"{_OTHER_PREFIX}, or add {prefix!r} to etcd's option shared-prefixes",
+            )
         return None
 
     def _check_capacity(self, certificate: ClientCertificate) -> Rejection | None:

@@ -142,6 +142,7 @@ class AccessRequest(msgspec.Struct, frozen=True):
         prefix: the keys that the application asks for.
         certificate: None if the application has not sent one yet, or if it is unusable.
         rejection: why the certificate is unusable, or None.
+        application: the name of the related application.
     """
 
     relation: int
@@ -149,6 +150,7 @@ class AccessRequest(msgspec.Struct, frozen=True):
     prefix: str
     certificate: ClientCertificate | None = None
     rejection: Rejection | None = None
+    application: str = ""
 
     @property
     def key(self) -> tuple[int, str]:
@@ -195,6 +197,20 @@ class AccessGrant(msgspec.Struct, frozen=True):
     def credentials(self) -> tuple[Credential, ...]:
         """The certificates that have, or are about to get, access to this grant's prefix."""
         return (*filter(None, (self.current, self.pending)), *self.previous)
+
+
+class PrefixOwner(msgspec.Struct, frozen=True):
+    """Who was last granted a prefix. This is a stored record, which outlives the relation.
+
+    Attributes:
+        application: the application's name. It is "" if the grant is known only from etcd's roles,
+            as in data that was restored from another deployment.
+        user: in that case, the application's common name.
+    """
+
+    prefix: str
+    application: str = ""
+    user: str = ""
 
 
 class CertificatePin(msgspec.Struct, frozen=True):
@@ -276,6 +292,7 @@ class AccessRecord(msgspec.Struct, frozen=True):
             secret needs an update, without a call to Juju to read it.
         inherited: the users that the primary's charm created, if this is a promoted standby. They
             stay as they are until a relation or a certificate of this application claims them.
+        owners: whose keys each granted prefix holds, the most recent last.
     """
 
     managed_since: float = 0.0
@@ -286,6 +303,7 @@ class AccessRecord(msgspec.Struct, frozen=True):
     secrets: tuple[str, ...] = ()
     digests: dict[str, str] = msgspec.field(default_factory=dict[str, str])
     inherited: tuple[str, ...] = ()
+    owners: tuple[PrefixOwner, ...] = ()
 
     @property
     def relation_users(self) -> dict[str, int]:
@@ -318,6 +336,7 @@ class AccessView(msgspec.Struct, frozen=True):
             that any running member has loaded.
         overlap: how long a replaced certificate keeps working.
         prefix_leak: why the members cannot limit reads to a prefix, or "".
+        occupied: the requests with a key in `ownership.list_foreign_ranges`, by their `key`.
     """
 
     application: str
@@ -338,6 +357,7 @@ class AccessView(msgspec.Struct, frozen=True):
     overlap: Overlap = msgspec.field(default_factory=Overlap)
     shared_prefixes: tuple[str, ...] = ()
     prefix_leak: str = ""
+    occupied: frozenset[tuple[int, str]] = frozenset()
 
     @property
     def wants_authentication(self) -> bool:

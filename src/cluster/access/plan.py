@@ -7,7 +7,7 @@ from collections.abc import Mapping
 import msgspec
 from msgspec import structs
 
-from cluster.access import accounts, trust
+from cluster.access import accounts, ownership, trust
 from cluster.access.accounts import AuthChange, AuthOperation
 from cluster.access.admission import Admission
 from cluster.access.model import AccessRecord, AccessView, Rejection
@@ -22,8 +22,7 @@ class AccessPlan(msgspec.Struct, frozen=True):
         rejections: the rejected requests, by `AccessRequest.key`.
         enables_next: the next hook will turn authentication on.
         recheck_at: the Unix time at which to plan again without a Juju event, or None.
-        restart: a client that can still connect loses keys. etcd checks a watch only when it is
-            created, so the members must restart.
+        cut_off: the relations whose client loses keys, as in `Cutoff.relation`.
     """
 
     changes: tuple[AuthChange, ...]
@@ -31,7 +30,7 @@ class AccessPlan(msgspec.Struct, frozen=True):
     rejections: Mapping[tuple[int, str], Rejection]
     enables_next: bool = False
     recheck_at: float | None = None
-    restart: bool = False
+    cut_off: frozenset[int | None] = frozenset()
 
 
 def plan_access(view: AccessView) -> AccessPlan:
@@ -54,10 +53,12 @@ def plan_access(view: AccessView) -> AccessPlan:
     if enforced:
         grants = [trust.promote(view, pins, grant) for grant in grants]
     record = structs.replace(view.record, managed_since=since, grants=tuple(grants), trust=pins)
-    record = structs.replace(record, released=_released(view, record))
+    record = structs.replace(
+        record, released=_released(view, record), owners=ownership.update_owners(view, grants)
+    )
 
     changes: list[AuthChange] = []
-    restart = False
+    losers: list[str] = []
     if etcd is not None:
         wanted = accounts.wanted_accounts(view, record)
         passwords = {
@@ -69,8 +70,10 @@ def plan_access(view: AccessView) -> AccessPlan:
         inherited = tuple(user for user in record.inherited if user not in wanted)
         changes = accounts.plan_changes(etcd, wanted, stale, inherited)
         record = structs.replace(record, passwords=passwords, inherited=inherited)
-        released = bool(record.released.keys() - view.record.released.keys())
-        restart = enforced and etcd.enabled and (released or accounts.narrows_access(etcd, wanted))
+        if enforced and etcd.enabled:
+            deleted = {c.user for c in changes if c.operation is AuthOperation.DELETE_USER}
+            related = view.record.relation_users.keys() | record.released.keys()
+            losers = [*(deleted & related), *accounts.list_narrowed_users(etcd, wanted)]
         if enable:
             changes += accounts.plan_enable(etcd)
         elif view.option is False and etcd.enabled:
@@ -80,8 +83,9 @@ def plan_access(view: AccessView) -> AccessPlan:
     recheck_at = trust.release_time(pins, view.loaded_version) if pins.queued else None
     if enables_next:
         recheck_at = view.now
+    cut_off = frozenset(map(view.record.relation_users.get, losers))
     return AccessPlan(
-        tuple(changes), record, admission.rejections, enables_next, recheck_at, restart
+        tuple(changes), record, admission.rejections, enables_next, recheck_at, cut_off
     )
 
 

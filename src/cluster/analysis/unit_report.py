@@ -57,6 +57,7 @@ def describe_unit(
         "unchecked_copy": disk.unchecked_copy,
         "checked_transfers": disk.checked_transfers,
         "facts": disk.facts,
+        "stored": disk.stored,
         "release": here.active,
         "staged": here.staged,
         "bundled": here.bundled,

@@ -24,6 +24,7 @@ class Topic(enum.Enum):
     HOST_FAULT = "host-fault"
     LOW_SPACE = "low-space"
     VANISHED_BACKUPS = "vanished-backups"
+    REVOKED_CLIENT = "revoked-client"
     CLIENT_CHANGE = "client-change"
     ROTATION = "rotation"
     RESTART = "restart"
@@ -54,6 +55,7 @@ _IN_EVERY_STATUS = (
     Topic.HOST_FAULT,
     Topic.LOW_SPACE,
     Topic.VANISHED_BACKUPS,
+    Topic.REVOKED_CLIENT,
     Topic.CLIENT_CHANGE,
     Topic.CERTIFICATE_CHANGE,
     Topic.EXPIRY,

@@ -51,6 +51,18 @@ class KnownVoters(msgspec.Struct, frozen=True):
     token: str = ""
 
 
+class StoredMembers(msgspec.Struct, frozen=True):
+    """The members of a cluster, as a stopped member's data lists them. IDs are hexadecimal.
+
+    Attributes:
+        own: the ID of that member.
+        voters: the ID and the name of each voter.
+    """
+
+    own: str
+    voters: tuple[tuple[str, str], ...] = ()
+
+
 class Failure(NamedTuple):
     """A failure that a unit reports to its peers.
 
@@ -202,7 +214,7 @@ class Unit(msgspec.Struct, frozen=True):
         replaced_by: the label of the last promotion order that it has found, or "".
         ahead: set while its machine or its disk is ahead of the generation record.
         disk_full: see `Disk.full`.
-        foreign, unchecked_copy, checked_transfers: see `Disk`.
+        foreign, unchecked_copy, checked_transfers, stored: see `Disk`.
     """
 
     name: str
@@ -252,6 +264,7 @@ class Unit(msgspec.Struct, frozen=True):
     unchecked_copy: bool = False
     checked_transfers: str = ""
     foreign: bool = False
+    stored: StoredMembers | None = None
 
     def failure_of(self, token: str) -> Failure | None:
         """Return why the unit could not prepare or start the generation `token`, or None."""
@@ -380,6 +393,7 @@ class Disk(msgspec.Struct, frozen=True):
         foreign: `current/` has the stamp of `token`, but not the data that was stamped. `broken`
             says why. Only an operator may choose such data for a recovery.
         stray: if there is no data, a folder in which an operator has left some. Otherwise "".
+        stored: the members according to `current/`. Read only before the first generation.
     """
 
     token: str | None = None
@@ -398,6 +412,7 @@ class Disk(msgspec.Struct, frozen=True):
     checked_transfers: str = ""
     foreign: bool = False
     stray: str = ""
+    stored: StoredMembers | None = None
 
 
 class Etcd(msgspec.Struct, frozen=True):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Sequence
 
 from msgspec import structs
 
@@ -193,7 +194,23 @@ def _units_with_unknown_data(view: View) -> list[Unit]:
 def _from_attached_storage(view: View) -> Steps | None:
     """Recover from the storage of an earlier deployment, if all of it belongs to one cluster."""
     tokens = {queries.token_of(view, u) for u in view.units} - {None}
-    return None if len(tokens) != 1 or _awaits_planned_units(view) else _from_best(view)
+    if len(tokens) != 1 or _awaits_planned_units(view) or list_missing_volumes(view.units):
+        return None
+    return _from_best(view)
+
+
+def list_missing_volumes(units: Sequence[Unit]) -> list[str]:
+    """Return the voters of an earlier deployment whose volume is not attached to any unit.
+
+    Such a volume may have newer data, above all if its member was the last to leave. The voters
+    are those that the newest attached data lists. Older data may list members that have left.
+    """
+    known = [(unit.facts, unit.stored) for unit in units if unit.facts and unit.stored]
+    if not known:
+        return []
+    _, newest = max(known, key=lambda each: each[0])
+    attached = {unit.stored.own for unit in units if unit.stored}
+    return sorted(name or member for member, name in newest.voters if member not in attached)
 
 
 def _from_best(view: View) -> Steps | None:

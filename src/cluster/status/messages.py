@@ -40,7 +40,7 @@ class State(enum.Enum):
 
     INSTALLING = "installing"
     BOOTSTRAPPING = "founding"
-    AWAITING_DECISION = "held"  # backups exist, so an empty cluster needs the operator's consent
+    AWAITING_DECISION = "held"  # backups or other volumes exist, so a start needs consent
     JOINING = "joining"
     HEALTHY = "healthy"
     DEGRADED = "degraded"
@@ -226,6 +226,13 @@ def _describe_attached_disks(view: View) -> Status:
         return State.CONFLICT, (
             "Not started: the disks hold data of different clusters. Choose which unit's data to "
             f"use with {wording.action_command(view, 'recover unit=UNIT')}"
+        )
+    missing = bootstrap.list_missing_volumes(view.units)
+    if missing and len(queries.ready_initial_members(view)) >= view.planned:
+        return State.AWAITING_DECISION, (
+            f"Not started: waiting for the volume of {wording.join_names(missing)}, which may "
+            f"have newer data. Run `juju add-unit {view.application} --attach-storage ID` for "
+            f"each. If one is lost, start with {wording.action_command(view, 'recover')}"
         )
     return _describe_survivor_choice(view, "Recovering from the attached disks")
 

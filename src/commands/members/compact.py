@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 from backup import keeper_files
+from backup.admin import current_status
 from backup.pitr.archive import Archive
-from backup.pitr.recovery_points import RecoveryPoints
 from backup.remote.error_map import RemoteError
 from commands.framework import registry
 from commands.framework.host import Host
 from commands.framework.result import CommandResult
-from etcd.admin import compact_defrag
+from etcd.admin import compact_defrag, upload_request
 from etcd.admin.membership import OperatorError
+from etcd.client.api import Client
 from machine.waiting import wait_until
 from values import juju_run
 
@@ -26,7 +27,7 @@ def compact(host: Host, revision: int, physical: bool, force: bool) -> CommandRe
 
         def check(chosen: int) -> None:
             if config and config.archive_interval and not config.off and not force:
-                _await_archive(host, config, client.status().cluster_id, chosen)
+                _await_archive(host, config, client, chosen)
 
         done = compact_defrag.compact(client, revision, physical, check)
     return CommandResult(
@@ -34,30 +35,38 @@ def compact(host: Host, revision: int, physical: bool, force: bool) -> CommandRe
     )
 
 
-def _await_archive(
-    host: Host, config: keeper_files.Config, cluster_id: int, revision: int
-) -> None:
-    """Wait until the remote has every change up to `revision`.
+def _await_archive(host: Host, config: keeper_files.Config, client: Client, revision: int) -> None:
+    """Have the archiver upload now, and wait until the remote has every change up to `revision`.
 
-    The remote is listed, because the archiver usually runs on another unit.
+    The remote is listed, because the archiver usually runs on another unit. Nothing is awaited if
+    the folder is another application's, because no change is archived there.
 
     Raises:
-        OperatorError: it does not, or it cannot be read.
+        OperatorError: the remote lacks changes, or cannot be read.
     """
+    cluster_id = client.status().cluster_id
     reach = 0
 
     def is_archived() -> bool:
         nonlocal reach
+        upload_request.send(client)  # Repeated, in case another unit takes over the archive.
         remote = config.root()
+        found = current_status.assess_folder(config, remote, cluster_id)
+        if not found.is_owner:
+            return True
         archive = Archive(remote, config.folder, keys=config.signing_keys())
-        points = RecoveryPoints(config.catalog(remote).read(), archive.list_segments(cluster_id))
-        reach = max((w.last for w in points.windows if w.cluster_id == cluster_id), default=0)
+        plan = found.with_segments(archive.list_segments(cluster_id)).plan_newest()
+        reach = plan.revision if plan else 0
         return reach >= revision
 
     try:
-        if wait_until(is_archived, min(4 * config.archive_interval, _MAX_WAIT), _RELIST):
+        if wait_until(is_archived, _MAX_WAIT, _RELIST):
             return
-        problem = f"The revisions after {reach} are not archived yet"
+        problem = (
+            f"The revisions after {reach} are not archived yet"
+            if reach
+            else "The remote has no sound backup of this cluster yet"
+        )
     except RemoteError as error:
         problem = f"Cannot check that the history is archived: {error}"
     health = juju_run.quoted(host.application, "health")

@@ -17,7 +17,7 @@ from backup.restore import firewall
 from cluster.analysis import data_gate, wording
 from cluster.model.generation import member_name
 from cluster.model.view import DiskFacts, Unit
-from cluster.rules import outdated_record
+from cluster.rules import bootstrap, outdated_record
 from commands.framework import registry
 from commands.framework.action_base import ActionError, ActionHost
 from commands.recovery import recover_preview
@@ -79,6 +79,9 @@ def _recover(host: ActionHost, unit: str, confirm: bool) -> dict[str, Any]:
     disk = survivors.disks[chosen]
     damage = recover_preview.damage_warning(node, chosen, disk)
     loss = _describe_loss(survivors, chosen, damage)
+    if missing := bootstrap.list_missing_volumes(node.peers.units()):
+        names = wording.join_names(missing)
+        loss = f"The volume of {names} is not attached, and may have newer data\n{loss}"
     if confirm:
         if not unit.strip():
             _check_loses_least(host, survivors, chosen, damage)

@@ -45,7 +45,7 @@ def acquire(client: Client, lock: Lock, wait: float = 0.0) -> Generator[bool]:
     It cannot be acquired while an alarm is active.
     """
     try:
-        acquired = wait_until(lambda: _try_lock(client, lock), wait, interval=1.0)
+        acquired = wait_until(lambda: try_lock(client, lock), wait, interval=1.0)
     except (errors.NoSpaceError, errors.CorruptError):
         acquired = False
     if not acquired:
@@ -72,7 +72,8 @@ def acquire(client: Client, lock: Lock, wait: float = 0.0) -> Generator[bool]:
                 client.revoke(lock.lease)
 
 
-def _try_lock(client: Client, lock: Lock) -> bool:
+def try_lock(client: Client, lock: Lock) -> bool:
+    """Take a lock without renewing it. Return False if it is held."""
     try:
         client.grant(lock.ttl, lock.lease)
     except errors.RefusedError as error:

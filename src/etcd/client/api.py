@@ -111,6 +111,10 @@ class Client:
         end = bulk.prefix_end(_bytes(prefix))
         return self._range(key=start, range_end=end, count_only=True, revision=revision).count
 
+    def has_keys(self, start: bytes, end: bytes) -> bool:
+        """Return whether any key is at least `start`, and less than `end`."""
+        return bool(self._range(key=start, range_end=end, limit=1, keys_only=True).kvs)
+
     def has_revision(self, revision: int) -> bool:
         """Return whether a revision can still be read, that is, it has not been compacted."""
         try:

@@ -14,10 +14,10 @@ import msgspec
 import errors
 from cluster.analysis.identity import DataIds
 from cluster.maintenance.room import WAL_FILE, Room
-from cluster.model.view import DiskFacts
+from cluster.model.view import DiskFacts, StoredMembers
 from etcd.storage import bbolt, bbolt_live, wal
 from etcd.storage.bbolt import FormatError
-from machine import codec, files, state_file, users
+from machine import codec, files, state_file, untrusted, users
 from machine.state_file import StateFile
 
 CLOSED_MARKER = StateFile(
@@ -73,6 +73,29 @@ def read_ids(data_dir: pathlib.Path) -> DataIds | None:
     with contextlib.suppress(OSError, ValueError):
         found = wal.member_ids(data_dir)
         return DataIds(*found) if found else None
+    return None
+
+
+class _StoredMember(msgspec.Struct, frozen=True, rename="camel"):
+    """A value in the database's bucket `members`."""
+
+    id: int
+    name: str = ""
+    is_learner: bool = False
+
+
+def read_members(data_dir: pathlib.Path) -> StoredMembers | None:
+    """Return the members that the data lists, or None if they are missing or damaged."""
+
+    def read(file: bbolt.File) -> list[_StoredMember]:
+        rows = file.rows(b"members").values()
+        return [msgspec.json.decode(row, type=_StoredMember) for row in rows]
+
+    with contextlib.suppress(OSError, ValueError):
+        if ids := read_ids(data_dir):
+            voters = (m for m in bbolt_live.read(_database(data_dir), read) if not m.is_learner)
+            names = ((f"{m.id:x}", untrusted.printable(m.name, 110)) for m in voters)
+            return StoredMembers(f"{ids.member_id:x}", tuple(names))
     return None
 
 

@@ -17,7 +17,7 @@ from cluster.model.view import Service
 from etcd.datadir import inspection, stamp
 from etcd.datadir.root import DataRoot
 from etcd.server import config as etcd_config
-from etcd.server import hold
+from etcd.server import connections, hold
 from machine import files, juju_exec, libraries, processes, sandbox, state_file, systemd
 from machine.state_file import StateFile
 from machine.waiting import wait_until
@@ -237,8 +237,9 @@ def record_restart_request(tls_folder: pathlib.Path, request: str) -> None:
 def needs_restart() -> bool:
     """Return whether the running etcd needs a restart to use what is on disk now.
 
-    That covers its configuration, its trusted CAs, its binary, the system libraries and a request
-    for a restart. Certificates and keys do not count: etcd reads them again at every handshake.
+    That covers its configuration, its trusted CAs, its binary, the system libraries, a request for
+    a restart, and the CRL if a revoked client may be connected. Certificates and keys do not
+    count: etcd reads them again at every handshake.
     """
     try:
         started = files.read(STARTED).split()[0]  # untrusted: the etcd user writes this file
@@ -246,7 +247,7 @@ def needs_restart() -> bool:
         return False
     # A refresh restarts nothing, so a member keeps the earlier defaults until its next restart.
     current = started == _fingerprint() or started == _fingerprint(earlier_defaults=True)
-    return not current or bool(libraries.outdated(pids()))
+    return not current or connections.has_overdue_suspect() or bool(libraries.outdated(pids()))
 
 
 def pids() -> list[int]:

@@ -14,7 +14,7 @@ import msgspec
 from msgspec import structs
 
 import errors
-from cluster.access import accounts, admission
+from cluster.access import accounts, admission, ownership
 from cluster.access import plan as access_plan
 from cluster.access.accounts import AuthOperation
 from cluster.access.model import DB_USER, AccessView, AuthStore
@@ -27,7 +27,7 @@ from etcd.offline import trust_check
 from etcd.server import service
 from hook.access import operator_users, record, requests
 from hook.backups.manager import AUTH_KEY, BackupProblem
-from hook.certificates import operator_clients
+from hook.certificates import cutoffs, operator_clients
 from hook.context import client_endpoints, repair_log
 from machine.untrusted import InputError
 from relations.etcd_client_schema import Answer
@@ -97,7 +97,7 @@ class _Reconcile:
         node = self._node
         view = self._observe()
         try:
-            view, plan = self._plan_with_loadable_pins(view)
+            view, plan = self._plan_with_loadable_pins(self._with_occupied(view))
             self._apply(view, plan)
         except errors.EtcdError as error:
             self._defer(error)
@@ -165,7 +165,10 @@ class _Reconcile:
                 self._raw[relation.id] = relation.requests()
             except InputError as error:
                 self._malformed[relation.id] = requests.malformed_rejection(error)
-            found += [reader.read(relation, raw) for raw in self._raw.get(relation.id, ())]
+            found += [
+                structs.replace(reader.read(relation, raw), application=relation.application)
+                for raw in self._raw.get(relation.id, ())
+            ]
         return found
 
     def _password_fingerprints(self, clients: Sequence[OperatorClient]) -> dict[str, str]:
@@ -211,6 +214,19 @@ class _Reconcile:
             self._defer(error)
             return None
 
+    def _with_occupied(self, view: AccessView) -> AccessView:
+        """Return the view with the requests whose prefix holds another's keys.
+
+        Raises:
+            errors.EtcdError: etcd does not respond.
+        """
+        ranges = {each.key: ownership.list_foreign_ranges(view, each) for each in view.requests}
+        if not any(ranges.values()):
+            return view
+        with self._node.client() as client:
+            occupied = (key for key in ranges if any(client.has_keys(*r) for r in ranges[key]))
+            return structs.replace(view, occupied=frozenset(occupied))
+
     # Acting
 
     def _plan_with_loadable_pins(self, view: AccessView) -> tuple[AccessView, AccessPlan]:
@@ -251,9 +267,8 @@ class _Reconcile:
             return
         with self._node.client() as client:
             auth.apply_changes(client, plan.changes, self._passwords)
-        if plan.restart:
-            self._node.peers.request_restart()
-            self._node.schedule_reconcile_exactly(0)
+        for relation in plan.cut_off:
+            cutoffs.request(self._node, relation)
         enabled = any(change.operation is AuthOperation.ENABLE for change in plan.changes)
         if enabled and view.was_enabled:
             cause = "an administrator ran `auth disable`, so every client could use every key"

@@ -15,7 +15,7 @@ import msgspec
 
 from cluster.model import upgrade_record, versions
 from etcd.server import service
-from hook.certificates import operator_clients
+from hook.certificates import cutoffs, operator_clients
 from hook.context import client_endpoints
 from machine import codec
 from machine.untrusted import InputError
@@ -28,6 +28,7 @@ if TYPE_CHECKING:
 
     from cluster.model.view import Unit
     from hook.context.unit import Node, ObservedNode
+    from relations.peer.relation import Peers
 
 
 log = logging.getLogger(__name__)
@@ -116,9 +117,16 @@ def has_departed_clients(node: Node, relation: db.Db) -> bool:
     return bool(expiry_times(node).keys() - map(str, relation.relation_ids))
 
 
+def has_certificate(peers: Peers, relation_id: int) -> bool:
+    """Return whether the leader has issued a certificate for a relation."""
+    return str(relation_id) in _read_record(peers)
+
+
 def expiry_times(node: Node) -> dict[str, int]:
     """Return when each relation's current certificate expires, by relation ID."""
-    return {key: each.expires_at for key, each in _read_record(node).items() if key.isdecimal()}
+    return {
+        key: each.expires_at for key, each in _read_record(node.peers).items() if key.isdecimal()
+    }
 
 
 def _version(me: Unit, published: db.Credentials | None, units: Iterable[Unit]) -> str:
@@ -134,7 +142,7 @@ def _version(me: Unit, published: db.Credentials | None, units: Iterable[Unit]) 
 
 def _sync_certificates(node: Node, relation: db.Db) -> None:
     """On the leader, sign missing or expiring certificates and revoke those no longer needed."""
-    recorded = _read_record(node)
+    recorded = _read_record(node.peers)
     now = int(time.time())
     authorities = node.peers.authorities()
     if authorities is None or not (recorded or relation.related):
@@ -174,9 +182,8 @@ def _sync_certificates(node: Node, relation: db.Db) -> None:
         kept |= pair
     dropped = (each for number, each in recorded.items() if number not in given)
     operator_clients.add_revoked_serials(node, {each.serial: each.expires_at for each in dropped})
-    if any(number.isdecimal() and number not in present for number in recorded):
-        node.peers.request_restart()  # This ends the departed application's open connections.
-        node.schedule_reconcile_exactly(0)
+    for number in sorted(filter(str.isdecimal, recorded.keys() - present)):
+        cutoffs.request(node, int(number))
     if kept and kept != secret:
         node.peers.set_secret(CREDENTIALS, kept)
     for key, replaced in ((_STATE, False), (_PREVIOUS, True)):
@@ -213,8 +220,8 @@ def _describe(cert: str, trusted: bytes, now: int) -> _Issued | None:
     return _Issued(facts.serial, int(facts.not_after), now)
 
 
-def _read_record(node: Node) -> dict[str, _Issued]:
-    state = node.peers.state()
+def _read_record(peers: Peers) -> dict[str, _Issued]:
+    state = peers.state()
     try:
         previous, current = (
             _RECORD.read_json(state.get(key) or "{}").given for key in (_PREVIOUS, _STATE)

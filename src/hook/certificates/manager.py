@@ -266,17 +266,17 @@ class Keyring:
         return self._staged[uris]
 
     def update_crl(self) -> CertificateStatus:
-        """Write the CRL, and then pass on the leader's request for a rolling restart.
-
-        etcd reads the CRL at each handshake, so only a restart ends a revoked client's open
-        connections. In this order, the client cannot connect again to a member that has restarted.
-        """
+        """Write the CRL, and then pass on the leader's request for a rolling restart."""
         # The CAs may have arrived only during this hook.
         if self._disk.path("peer").exists():
             folder = self._disk.path("server").parent
             if self._write_crl(folder):
                 service.record_restart_request(folder, self._peers.restart_request())
         return CertificateStatus(True)
+
+    def has_current_crl(self) -> bool:
+        """Return whether etcd rejects new connections with every revoked certificate."""
+        return _CRL_SOURCE.inside(self._disk.path("server").parent).read() == self._peers.revoked()
 
     def _write_crl(self, folder: pathlib.Path) -> bool:
         """Write the leader's revoked serial numbers, except this unit's own, to the CRL.

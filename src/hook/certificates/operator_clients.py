@@ -45,7 +45,8 @@ def issue_certificate(
     """
     signer = _client_ca(node, inherited_ca)
     valid = valid_certificates(node)
-    if len(valid) >= issued.MAX_VALID:
+    is_renewal = sum(each.name == name for each in valid) == 1
+    if len(valid) >= issued.MAX_VALID and not is_renewal:
         raise client_archive.BundleError(
             f"{len(valid)} client certificates are valid, and the limit is {issued.MAX_VALID}. No "
             f"certificate was issued. Run {juju_run.quoted(node.unit, 'list-client-certificates')}"

@@ -348,6 +348,8 @@ def _observe_disk(node: Node, etcd: Etcd, failure: ExitReason | None) -> Disk:
     differs = failure.differing_members if failure is not None else 0
     wal_damaged = failure is not None and failure.wal_damaged
     finished = FINISHED_FILE.inside(node.root.current).read()
+    if disk.token and node.peers.generation() is None:
+        disk = structs.replace(disk, stored=inspection.read_members(node.root.etcd_dir))
     return structs.replace(disk, differs=differs, finished=finished, wal_damaged=wal_damaged)
 
 

@@ -13,6 +13,7 @@ import pytest
 from backup import keeper_files
 from cluster.analysis.memory import Memory
 from cluster.maintenance.model import Options
+from cluster.model.view import Alarm
 from commands.members import compact
 from etcd.admin.membership import OperatorError
 from etcd.server import config as etcd_config
@@ -132,6 +133,7 @@ def test_kubernetes_is_left_alone_while_it_compacts(unit, monkeypatch):
 
 def test_compact_action_keeps_unarchived_history(unit, monkeypatch):
     keeper_files.update(keeper_files.INPUTS, optional_config=unit.config)
+    monkeypatch.setattr(compact, "_MAX_WAIT", 8.0)
     caller = fake_host.create(unit.online)
     base = unit.back_up()
     first = unit.online.put("key", "1")
@@ -150,3 +152,29 @@ def test_compact_action_keeps_unarchived_history(unit, monkeypatch):
     assert unit.online.has_revision(last)
     compact.compact(caller, 0, physical=True, force=True)
     assert not unit.online.has_revision(last)
+
+
+@pytest.mark.parametrize("full", [False, True])
+def test_compact_action_does_not_wait_for_the_archive_interval(unit, full):
+    keeper_files.update(keeper_files.INPUTS, optional_config=unit.config)
+    unit.start_archiver(unit.back_up(), interval=3600.0)
+    for value in "ab":
+        first = unit.online.put("key", value)
+        last = unit.online.put("key", value.upper())
+        if full:
+            unit.online.arm(Alarm(unit.online.status().member_id, "NOSPACE"))
+        done = compact.compact(fake_host.create(unit.online), 0, physical=True, force=False)
+        assert done.data == {"compacted": last} and not unit.online.has_revision(first)
+        assert not unit.wait_for(lambda status, last=last: status.stored == last).gap
+        unit.online.disarm()
+
+
+def test_compact_action_does_not_wait_for_another_applications_folder(unit):
+    unit.back_up()
+    owner = replace(unit.config, application="production", model_uuid="first")
+    owner.catalog(owner.root()).write_owner(owner.claimant.to_owner(1))
+    drill = replace(unit.config, application="drill", model_uuid="second")
+    keeper_files.update(keeper_files.INPUTS, optional_config=drill)
+    last = unit.online.put("key", "never archived")
+    done = compact.compact(fake_host.create(unit.online), 0, physical=True, force=False)
+    assert done.data == {"compacted": last}

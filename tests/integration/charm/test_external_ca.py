@@ -188,7 +188,6 @@ def test_removed_relation_revokes_its_certificate(
         return answer.count("is healthy")
 
     assert healthy() == len(cluster.units())
-    with cluster.restarting():
-        cluster.juju.remove_relation("user:db", "etcd:db")
+    cluster.juju.remove_relation("user:db", "etcd:db")
     eventually(lambda: healthy() == 0, timeout=120)
     cluster.put("served", "to others")

@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 from cluster_under_test import Cluster, eventually
+from unit_messages import messages
 
 if TYPE_CHECKING:
     import pathlib
@@ -53,6 +54,32 @@ def test_reattached_disks_restore_the_cluster(
     cluster.check(3, writing)
     load.tls = writing.tls
     assert load.missing(cluster.endpoints()) == []
+
+
+@pytest.mark.minijuju
+def test_cluster_waits_for_newer_volumes_until_the_operator_recovers(cluster: Cluster, etcd_charm):
+    juju = cluster.juju
+    leader = cluster.leader()
+    behind, *others = sorted(cluster.units(), key=leader.__eq__)
+    older = next(d for d, f in held(juju).items() if behind in f["attachments"]["units"])
+    cluster.kill(behind)
+    eventually(lambda: "OK" in cluster.etcdctl(leader, "put written last", ok=False))
+    cluster.kill(*others)
+    juju.remove_application("etcd", force=True)
+    eventually(lambda: "etcd" not in juju.status().apps, timeout=300)
+    newer = next(disk for disk in disks(juju) if disk != older)
+
+    juju.deploy(etcd_charm, "etcd", attach_storage=older)
+    (first,) = eventually(cluster.units)
+    message = cluster.says(first, "waiting for the volume of")
+    assert message.count("etcd-") == 2 and behind.replace("/", "-") not in message
+    juju.add_unit("etcd", attach_storage=newer)
+    eventually(lambda: [message.count("etcd-") for message in messages(cluster)] == [1], 300)
+
+    assert "is not attached" in cluster.run("recover").results["message"]
+    cluster.run("recover", confirm=True)
+    cluster.wait_healthy(2, timeout=600)
+    assert cluster.get("written") == "last"
 
 
 def test_disk_of_another_cluster_is_moved_aside(juju_model, etcd_charm):

@@ -7,7 +7,7 @@ import pytest
 from cluster import plan
 from cluster.model import generation, steps
 from cluster.model.generation import InitialMember, LocalFile, SourceDetail
-from cluster.model.view import Disk, DiskFacts, Failure, Policy, Service, Unit, View
+from cluster.model.view import Disk, DiskFacts, Failure, Policy, Service, StoredMembers, Unit, View
 from support.any_record import replace
 from unit.cluster.views import (
     STOPPED,
@@ -92,6 +92,28 @@ def test_bootstrap_from_attached_disks_waits_for_planned_unit():
     v = changed(fresh(disk=own), 2, peer_url=None)
     assert do(v) == []
     assert chosen(replace(v, timers=(("founding", v.now - 91),))) == initial_members(0)
+
+
+def with_volume(v: View, number: int, index: int, voters: str) -> View:
+    """Give a unit the volume of the member with its number. `voters` has a digit for each ID."""
+    stored = StoredMembers(str(number), tuple((each, f"etcd-{each}") for each in voters))
+    held = {"token": "old", "facts": DiskFacts(1, index, index), "stored": stored}
+    v = changed(v, number, **held)
+    return replace(v, disk=Disk(**held)) if number == 0 else v
+
+
+def test_bootstrap_from_attached_disks_waits_for_every_members_volume():
+    v = with_volume(with_volume(fresh(), 0, 5, "012"), 1, 6, "012")
+    v = replace(v, timers=(("founding", v.now - 86400),))
+    waiting = plan.plan(v)
+    assert do(v) == [] and waiting.state is plan.State.AWAITING_DECISION
+    assert "etcd-2" in waiting.message and "etcd-1" not in waiting.message
+    assert chosen(with_volume(v, 2, 9, "012")) == initial_members(2)
+    assert chosen(replace(v, recover="etcd/1")) == initial_members(1)
+
+
+def test_volume_of_a_member_that_had_left_is_not_awaited():
+    assert chosen(with_volume(with_volume(fresh(), 0, 5, "012"), 1, 9, "1")) == initial_members(1)
 
 
 def test_older_generation_is_not_recovered():

@@ -16,7 +16,7 @@ from cluster.model.mode import Mode
 from cluster.model.rotation_record import RotationStage
 from cluster.model.view import Member
 from etcd.server import service
-from hook.certificates import db_clients
+from hook.certificates import cutoffs, db_clients
 from relations import db
 from relations.peer.relation import Peers
 from support.any_record import replace
@@ -72,7 +72,7 @@ class Unit:
             db_clients.publish_cross_model_addresses(node, db.Db(charm).cross_model_addresses())
             db_clients.publish(node, db.Db(charm), leader=leader)
             self.revoked = set(revocation.parse_revoked_serials(node.peers.revoked()))
-            self.restart_request = node.peers.restart_request()
+            self.cut_off = [each.relation for each in cutoffs.list_cutoffs(node.peers)]
         out = self._juju.out
         self._peers = out.get_relation(self._peers.id)
         self.relations = {n: out.get_relation(n) for n in self.relations}
@@ -168,7 +168,7 @@ def test_removed_relation_revokes_only_its_cert(unit):
     assert unit.revoked == {serial(each) for each in (*first.values(), last[14])}
 
 
-def test_only_a_removed_relation_restarts_the_members(unit, monkeypatch):
+def test_only_a_removed_relation_is_cut_off(unit, monkeypatch):
     unit.hook()
     later = time.time() + (db_clients.DAYS + 1) * 86400
     with monkeypatch.context() as patch:
@@ -176,12 +176,11 @@ def test_only_a_removed_relation_restarts_the_members(unit, monkeypatch):
         unit.hook()
         patch.setattr(db_clients.time, "time", lambda: later)
         unit.hook()
-    assert unit.revoked and not unit.restart_request, "the old certificate has only expired"
+    assert unit.revoked and not unit.cut_off, "the old certificate has only expired"
     unit.relations.clear()
     unit.hook()
-    request = unit.restart_request
     unit.hook()
-    assert request and unit.restart_request == request
+    assert unit.cut_off == [12]
 
 
 def test_resumed_relation_gets_new_certificate(unit):

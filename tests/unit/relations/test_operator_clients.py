@@ -159,6 +159,11 @@ def test_certificate_beyond_the_limit_is_refused_until_one_is_revoked(run_hook):
     new = run_hook(issue)
     run_hook(operator_clients.record_issued)
     assert set(run_hook(operator_clients.issued_certificates)) == {new, *others} - {others[6]}
+    renewed = run_hook(issue)
+    with pytest.raises(client_archive.BundleError, match="limit is 500"):
+        run_hook(issue)
+    run_hook(operator_clients.record_issued)
+    assert {new, renewed, others[0]} <= set(run_hook(operator_clients.valid_certificates))
 
 
 @pytest.mark.parametrize(("name", "printed"), [(123, "123"), (1e3, "1000.0"), (True, "true")])

@@ -19,7 +19,16 @@ from cluster import leadership
 from cluster.model import generation, rotation_record
 from cluster.model.generation import Generation, InitialMember
 from cluster.model.rotation_record import RotationStage
-from cluster.model.view import Ahead, DiskFacts, Failure, Fault, ReleaseOffer, RestartLock, Unit
+from cluster.model.view import (
+    Ahead,
+    DiskFacts,
+    Failure,
+    Fault,
+    ReleaseOffer,
+    RestartLock,
+    StoredMembers,
+    Unit,
+)
 from etcd.server import config as etcd_config
 from relations.peer import app_secrets, databags, goal_state, network, schema
 from relations.peer.databags import LeadershipLostError
@@ -56,6 +65,8 @@ STRATEGIES_BY_TYPE = {
     ),
     DiskFacts | None: st.none() | st.builds(DiskFacts, NUMBERS, NUMBERS, NUMBERS),
     Ahead | None: st.none() | st.builds(Ahead, NUMBERS, st.just("") | TOKENS, NUMBERS, NUMBERS),
+    StoredMembers | None: st.none()
+    | st.builds(StoredMembers, TOKENS, st.lists(st.tuples(TOKENS, TOKENS)).map(tuple)),
 }
 STRATEGIES_BY_FIELD = {
     "peer_url": st.none() | URLS,
