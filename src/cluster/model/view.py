@@ -56,11 +56,11 @@ class StoredMembers(msgspec.Struct, frozen=True):
 
     Attributes:
         own: the ID of that member.
-        voters: the ID and the name of each voter.
+        names: the ID and the name of each voter.
     """
 
     own: str
-    voters: tuple[tuple[str, str], ...] = ()
+    names: tuple[tuple[str, str], ...] = ()
 
 
 class Failure(NamedTuple):

@@ -210,7 +210,7 @@ def list_missing_volumes(units: Sequence[Unit]) -> list[str]:
         return []
     _, newest = max(known, key=lambda each: each[0])
     attached = {unit.stored.own for unit in units if unit.stored}
-    return sorted(name or member for member, name in newest.voters if member not in attached)
+    return sorted(name or member for member, name in newest.names if member not in attached)
 
 
 def _from_best(view: View) -> Steps | None:
