@@ -546,8 +546,8 @@ compact:
   description: Discard the history of all keys. This cannot be undone.
   x-help: |
     Discard the history of all keys before a revision. It acts at once, and cannot be undone.
-    Watchers behind that revision get an error. The file shrinks only with defrag. It fails if the
-    archive does not reach that revision within 40 seconds.
+    Watchers behind that revision get an error. The file shrinks only with defrag. The archiver
+    first uploads that history, and the action fails if that takes more than 40 seconds.
   params:
     revision:
       type: [string, integer]

@@ -287,9 +287,10 @@ options:
     default: ""
     description: |
       Key prefixes that etcd-client applications may share, separated by spaces or commas.
-      Overlapping prefixes are rejected unless the shorter one is listed. Listing "/" lets an
-      application read and write every key under /, including those of Kubernetes. Removing a prefix
-      revokes nothing, but blocks the leader until you remove the relations that share it.
+      Overlapping prefixes are rejected unless the shorter one is listed, and so is an unlisted
+      prefix that holds another client's keys. Listing "/" lets an application read and write every
+      key under /, including those of Kubernetes. Removing a prefix revokes nothing, but blocks the
+      leader until you remove the relations that share it.
   trust-client-authority:
     type: boolean
     description: |

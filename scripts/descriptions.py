@@ -128,6 +128,15 @@ STATE_FILES = {
         "The keeper's tasks that keep failing.",
         "No task is reported as failing.",
     ),
+    "/run/etcd-charm/client-traces.json": (
+        "For each client relation, its departed units' addresses, and the connections that are "
+        "older than its certificate.",
+        "Removing the relation may restart the member without need.",
+    ),
+    "/run/etcd-charm/suspect-connections.json": (
+        "The connections that may be a revoked client's. etcd must restart if one stays open.",
+        "The next hook chooses them again, unless the unit has published that none is left.",
+    ),
     "/run/etcd-charm/last-writes": (
         "The monotonic time until which a removed unit tries to save its last writes, or 0 once "
         "it has finished.",

@@ -11,7 +11,7 @@ from backup.pitr import pruning
 from backup.remote import process as rclone_process
 from backup.remote import settings as remote_settings
 from backup.restore import unpacker
-from cluster.access import admission
+from cluster.access import admission, cutoff
 from cluster.analysis import data_gate, queries
 from cluster.maintenance import policy as maintenance
 from cluster.maintenance import room
@@ -241,6 +241,10 @@ def timeouts() -> Rows:
             duration(POLICY.bootstrap_wait),
         ),
         (
+            "For a removed application's connections to close, before a restart",
+            duration(cutoff.GRACE),
+        ),
+        (
             "For a quorum, before it counts as lost",
             f"{duration(POLICY.quorum_wait)}, or three times `election-timeout` if that is longer",
         ),
@@ -295,7 +299,7 @@ def certificates() -> Rows:
     """Return the limits on what clients may ask for."""
     return [
         ("`common-name` of a client certificate", f"{client_archive.MAX_NAME_BYTES} bytes"),
-        ("Valid client certificates", str(issued.MAX_VALID)),
+        ("Valid client certificates", f"{issued.MAX_VALID}, and one renewal for each user"),
         ("Valid certificates for metrics", str(scrapers.MAX_CERTIFICATES)),
         (
             "Revocations that are kept after the certificate expires",

@@ -52,11 +52,12 @@ REASONS: Mapping[str, Reason] = {
     ),
     "held": Reason(
         "blocked",
-        ("Not bootstrapped: …",),
-        "The remote has backups that you may need, or cannot be read.",
-        "It starts no empty cluster.",
+        ("Not bootstrapped: …", "Not started: waiting for the volume of …"),
+        "The remote has backups that you may need, or cannot be read. Or the attached volumes are "
+        "not those of all members.",
+        "It starts no empty cluster, and none from data that may be older.",
         "Restore a backup, or fix access to the remote. For an empty cluster, set `cluster-name` "
-        "to an unused name.",
+        "to an unused name. Attach a missing volume, or run `recover` if it is lost.",
     ),
     "joining": Reason(
         "waiting",

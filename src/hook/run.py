@@ -46,7 +46,14 @@ from hook.access import record as access_record
 from hook.backups import fencing
 from hook.backups import manager as backup_manager
 from hook.backups.manager import BackupProblem, Backups
-from hook.certificates import ca_migration, db_clients, deadlines, old_ca, operator_clients
+from hook.certificates import (
+    ca_migration,
+    cutoffs,
+    db_clients,
+    deadlines,
+    old_ca,
+    operator_clients,
+)
 from hook.certificates import manager as certificate_manager
 from hook.certificates.manager import CertificateStatus, Keyring
 from hook.context import config_rollout
@@ -261,12 +268,14 @@ def serve_clients(
     access = access_manager.reconcile(node, charm.etcd_clients, db_related=charm.db.related)
     if leader:  # Juju sends it no event for its own revocations and requests for a restart.
         certs.keyring.update_crl()
+    client_relations = charm.db, charm.etcd_clients
+    cutting = certs.keyring.has_current_crl() and cutoffs.update(node, client_relations)
     notice = access.notice or balancer.notice
     # Juju does not repeat an action or a hook that the charm triggered. If this one is killed, the
     # next `update-status` must publish the changes.
     unsaved = changed and (node.event is None or node.is_periodic)
     expiries = deadlines.announce(node, charm.certificates, access_record.read_record(node.peers))
-    busy = bool(leaving or access.notice or unsaved)
+    busy = bool(leaving or access.notice or unsaved or cutting)
     live = liveness.live_ids(charm.model)
     relations = charm.model.relations.items()
     endpoints = tuple(name for name, found in relations if any(r.id in live for r in found))

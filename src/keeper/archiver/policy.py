@@ -72,6 +72,7 @@ class WatchView(msgspec.Struct, frozen=True):
         uploading: earlier segments are still in the spool.
         leases_behind: many TTLs are unread. `leases_full` means that a header holds no more.
         stopping: the keeper has asked the archiver to exit.
+        requested: the revision up to which a command has asked for an upload, or 0.
     """
 
     uptime: float
@@ -85,6 +86,7 @@ class WatchView(msgspec.Struct, frozen=True):
     leases_behind: bool
     leases_full: bool
     stopping: bool
+    requested: int = 0
 
 
 class ConfirmCaughtUp(msgspec.Struct, frozen=True):
@@ -148,6 +150,8 @@ def needs_backup(before: AuthState, now: AuthState) -> bool:
 def _is_due(view: WatchView) -> bool:
     """Return whether the open segment is old enough. A slow remote gets fewer, larger ones."""
     progress = view.progress
+    if progress.last < view.requested <= view.received and not view.uploading:
+        return True
     age = view.uptime - progress.opened_at
     if view.received == progress.last and not progress.header_due:
         quiet = view.uptime - progress.changed_at > _QUIET_AFTER and not view.has_standby

@@ -8,6 +8,7 @@ import threading
 import time
 
 import errors
+from etcd.admin import upload_request
 from etcd.changelog import auth
 from etcd.changelog.segment import AuthReading, RevisionReading
 from etcd.client import responses
@@ -35,6 +36,7 @@ class Poller:
     Attributes:
         head: the cluster's revision at the last poll.
         auth: the latest auth state, or None before the first reading.
+        requested: the revision up to which an upload was last requested, or 0.
     """
 
     def __init__(self, client: Client) -> None:
@@ -45,7 +47,9 @@ class Poller:
         self._hashes: list[responses.HashKV] = []
         self._scraped_at = -math.inf
         self._readings: list[AuthReading] = []
+        self._spooled = 0  # the last revision in a finished segment
         self.head = 0
+        self.requested = 0
         self.auth: auth.AuthState | None = None
 
     def run(self) -> None:
@@ -54,6 +58,8 @@ class Poller:
             began = time.monotonic()
             try:
                 self.poll()
+                if self.head > self._spooled and upload_request.take(self._client):
+                    self.requested = self._client.revision()
             except errors.EtcdError as error:
                 # Logging is enough here. The archiver's watch fails for the same reason, and that
                 # failure is reported in the archiver's status.
@@ -129,6 +135,7 @@ class Poller:
 
     def take_revisions(self, received: int) -> tuple[RevisionReading, ...]:
         """Remove and return the readings for a segment that ends at revision `received`."""
+        self._spooled = received
         with self._lock:
             readings = tuple(m for m in self._samples if m.revision <= received)
             self._samples = [m for m in self._samples if m.revision > received]

@@ -271,6 +271,7 @@ class Archiver:
             leases_behind=self._leases.is_behind,
             leases_full=self._leases.is_full,
             stopping=self._stopping.is_set(),
+            requested=self._poller.requested,
         )
 
     def _perform(self, step: policy.Step, writer: SegmentWriter) -> None:
