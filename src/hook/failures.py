@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import contextlib
+import logging
+import os
 from collections.abc import Generator
 
 import ops
@@ -13,7 +15,7 @@ from etcd.server import service
 from hook import unit_status
 from hook.context import unit as unit_context
 from hook.context.settings import SettingsError
-from hook.lifecycle import install
+from hook.lifecycle import install, machine_owner
 from hook.lifecycle.machine_owner import ForeignEtcdError
 from hook.reconcile import fast_path
 from hook.reconcile.driver import RemovalBlockedError
@@ -22,6 +24,8 @@ from machine import disks, files, juju_exec
 from relations.peer import goal_state
 from relations.peer.relation import Peers
 from relations.peer.schema import PeerError
+
+log = logging.getLogger(__name__)
 
 
 def schedule_retry(
@@ -65,6 +69,31 @@ def explaining_disk_errors() -> Generator[None]:
             raise
         message = f"Cannot continue: {disks.explain(error)}. The charm will retry"
         raise errors.DataError(message) from error
+
+
+@contextlib.contextmanager
+def ending_if_deleted() -> Generator[None]:
+    """End a hook without a traceback if it fails because Juju has deleted its unit.
+
+    No later hook will run. So a hook of the removal does their work: it saves the last writes, and
+    cleans up the machine. After any other hook, the clean-up service of `hook.lifecycle.removal`
+    acts once Juju has deleted the unit's directory too.
+    """
+    try:
+        yield
+    except Exception:
+        unit = os.environ["JUJU_UNIT_NAME"]
+        if not goal_state.is_deleted(unit):
+            raise
+        if not goal_state.is_being_removed(unit):
+            raise SystemExit(f"Juju has deleted {unit} during this hook") from None
+        log.info("Juju has deleted %s during its removal, so this is its last hook", unit)
+        owner = machine_owner.FILE.read()
+        if owner and (owner.model_uuid, owner.unit) == (os.environ["JUJU_MODEL_UUID"], unit):
+            from hook.backups import last_writes  # Only a removal loads this.
+
+            last_writes.save_before_removal(log.info, only_if_running=True)
+            install.uninstall(owner)
 
 
 def report_install_error(status: UnitStatus | None) -> UnitStatus | None:

@@ -314,6 +314,12 @@ class Prober:
 
     # -- Injecting faults
 
+    def ends_with_last_hooks(self, events: list[Event]) -> bool:
+        """Return whether a unit's events end with `stop` and `remove`, which Juju 4 may omit."""
+        names = [event.name for event in events]
+        early = self.behaviour.deletes_during_stop and names[-1] == "stop"
+        return early or names[-2:] == ["stop", "remove"]
+
     def chaos(self, action: str, machine: str) -> None:
         """Kill, start, pause, resume or reboot a machine."""
         hurting.hurt(self.juju, action, machine)

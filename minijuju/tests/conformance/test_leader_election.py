@@ -65,7 +65,7 @@ def test_trap_12_removed_leader_stays_leader_until_its_last_hook(
     prober.wait_until_removed(old)
     elected = prober.expect(APP, "leader-elected", mark)
     teardown = prober.events(old, after=mark)
-    assert [event.name for event in teardown][-2:] == ["stop", "remove"]
+    assert prober.ends_with_last_hooks(teardown)
     assert all(event.leader for event in teardown)
     assert elected.unit != old
     assert elected.begin > (teardown[-1].end or 0)

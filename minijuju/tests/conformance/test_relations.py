@@ -322,7 +322,7 @@ def test_trap_10_peers_learn_of_removal_last(
 ) -> None:
     unit, events = leaving
     own = [event for event in events if event.unit == unit]
-    assert [event.name for event in own][-2:] == ["stop", "remove"]
+    assert prober.ends_with_last_hooks(own)
     ends = {event.name: event.end or 0.0 for event in own}
     for event in events:
         if event.name == "source-relation-departed":
@@ -336,7 +336,7 @@ def test_trap_10_peers_learn_of_removal_last(
         if not departures and not prober.behaviour.peer_departed:
             continue
         (departed,) = departures
-        assert departed.begin > ends["remove"]
+        assert departed.begin > ends[own[-1].name]
         assert departed.remote["ingress-address"]
 
 

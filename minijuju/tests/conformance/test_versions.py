@@ -230,6 +230,43 @@ def test_refresh_with_new_endpoint_depends_on_juju_version(
     assert prober.juju.status().apps[COLOCATED].charm_rev == before
 
 
+def test_last_hook_of_removed_unit_depends_on_juju_version(
+    prober: probers.Prober, probe: pathlib.Path
+) -> None:
+    prober.juju.deploy(probe, "brief", to="0")
+    prober.expect("brief/0", "start")
+    prober.set_unit_plan("brief/0", stop=[["config-get"]])
+    mark = prober.mark()
+    prober.juju.remove_unit("brief/0")
+    prober.wait_until_removed("brief/0")
+    deleted = prober.behaviour.deletes_during_stop
+    if deleted and not prober.on_minijuju:
+        pytest.skip("the point of the deletion varies")
+    (call,) = prober.expect("brief/0", "stop", mark).calls
+    assert (call["code"] != 0) == deleted
+    assert prober.event_names("brief/0", after=mark)[-1] == ("stop" if deleted else "remove")
+
+
+@pytest.mark.minijuju
+def test_visibility_of_removed_remote_unit_depends_on_juju_version(
+    prober: probers.Prober, probe: pathlib.Path
+) -> None:
+    consumer = f"{COLOCATED}/0"
+    prober.juju.model_config({"minijuju-remote-applications": COLOCATED})
+    prober.juju.deploy(probe, "offered", to="0")
+    mark = prober.mark()
+    prober.juju.integrate("offered:source", f"{COLOCATED}:sink")
+    relation = prober.expect(consumer, "sink-relation-joined", mark).env["JUJU_RELATION_ID"]
+    prober.juju.remove_unit("offered/0")
+    prober.wait_until_removed("offered/0")
+    prober.settle()
+    listed = prober.tool_json(consumer, "relation-list", "-r", relation, "--format=json")
+    assert listed == ([] if prober.behaviour.remote_departed else ["offered/0"])
+    read = ("relation-get", "-r", relation, "--format=json", "-", "offered/0")
+    assert prober.tool_json(consumer, *read)["ingress-address"]
+    prober.juju.model_config({"minijuju-remote-applications": ""})
+
+
 def test_visibility_of_removed_peer_depends_on_juju_version(
     prober: probers.Prober,
 ) -> None:

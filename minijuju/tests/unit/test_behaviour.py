@@ -78,6 +78,18 @@ def test_juju4_lists_removed_peer_until_agent_restarts(
     assert juju4.hooks("probe/0") == []
 
 
+def test_juju4_deletes_unit_during_stop(juju4: worlds.World) -> None:
+    juju4.deploy("probe")
+    juju4.run()
+    seen: list[str] = []
+    juju4.scripts["stop"] = lambda tools: seen.append(tools("config-get", fails=1)) or 1
+    juju4.remove_unit("probe/0")
+    juju4.run()
+    assert seen == ['ERROR unit "probe/0" not found\n']
+    assert juju4.hooks("probe/0")[-1] == "stop"
+    assert "probe/0" not in juju4.state.units
+
+
 def test_juju4_has_its_own_hooks_variables_and_databag_keys(
     juju4: worlds.World,
 ) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 from typing import cast
 
@@ -17,6 +18,8 @@ _REMOVAL_HOOKS = tuple(
     f"hooks/{name}"
     for name in ("data-storage-detaching", "cluster-relation-broken", "stop", "remove")
 )
+_UNKNOWN_UNIT = re.compile(r"\b(unit|application)\b.* not found|permission denied")
+"""Juju's errors for a call from a unit that it has deleted. The wording depends on the version."""
 
 
 class DanglingError(PeerError):
@@ -79,6 +82,19 @@ def is_being_removed(unit: str) -> bool:
     """
     removal = os.environ.get("JUJU_DISPATCH_PATH") in _REMOVAL_HOOKS
     return removal or os.environ.get("JUJU_DEPARTING_UNIT") == unit
+
+
+def is_deleted(unit: str) -> bool:
+    """Ask Juju whether it has deleted `unit`, which must be this unit. Other errors give False.
+
+    Juju 4 can delete a unit while one of its hooks runs, even without `--force`.
+    """
+    try:
+        return unit not in goal_state()
+    except DanglingError:
+        return False
+    except PeerError as error:
+        return _UNKNOWN_UNIT.search(str(error)) is not None
 
 
 def is_leader() -> bool:

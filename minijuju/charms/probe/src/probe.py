@@ -70,9 +70,9 @@ def planned_steps():
     """Return the steps for this event."""
     if os.environ.get("JUJU_ACTION_NAME") in ("do", "apart"):
         return json.loads(json.loads(run_command(["action-get", "--format=json"])["out"])["steps"])
-    steps = json.loads(
-        json.loads(run_command(["config-get", "--format=json"])["out"]).get("plan") or "{}"
-    )
+    # `config-get` fails once Juju has deleted the unit.
+    config = json.loads(run_command(["config-get", "--format=json"])["out"] or "{}")
+    steps = json.loads(config.get("plan") or "{}")
     file = ROOT / "plan.json"
     if file.exists():
         steps.update(json.loads(file.read_text()))

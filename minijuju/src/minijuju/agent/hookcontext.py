@@ -87,6 +87,8 @@ class Context:
         self.buffer = Buffer()
         self.secrets = secrets.Changes(state, unit)
         self.status_set = False
+        self.unit_deleted = False
+        """The controller has deleted the unit, so only the agent's own hook tools work."""
         self.reboot = ""
         """Set to "after" by `juju-reboot`, and to "now" by `juju-reboot --now`."""
         self.results: dict[str, Any] = {}

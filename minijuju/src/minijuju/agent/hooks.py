@@ -7,7 +7,7 @@ from typing import Any
 
 from minijuju.agent import hookcontext, protocols
 from minijuju.model import errors, records
-from minijuju.model.rules import leases, relations, resolver, secrets, storage
+from minijuju.model.rules import leases, lifecycle, relations, resolver, secrets, storage
 
 RETRY_SECONDS = (5.0, 300.0)
 """The first and the longest delay before a failed hook is retried."""
@@ -50,6 +50,7 @@ class HookRunner:
                 self._agent.home,
                 hook=hook,
             )
+            self._agent.context.unit_deleted = hook.name == "stop" and unit.deleted_at_stop
             unit.state.hook, unit.state.step = hook, "pending"
             unit.resolved = ""
             if hook.name != "update-status":
@@ -94,6 +95,11 @@ class HookRunner:
             self._agent.context = None
         if self._agent.interrupted():
             raise protocols.AgentStopped(self._agent.unit_name)
+        if context.unit_deleted:
+            with self._agent.store.transaction():
+                lifecycle.remove_unit(self._agent.state, self._agent.unit)
+                lifecycle.remove_finished_applications(self._agent.state)
+            return
         if context.reboot == "now" or code in (-signal.SIGTERM, -signal.SIGKILL):
             with self._agent.store.transaction():
                 self._agent.unit.state.step = "queued"

@@ -102,5 +102,5 @@ def _relation(
         members=relations.members(state, relation, unit),
         app_version=relation.apps[other.application].version,
         in_scope=bool(databag and databag.in_scope),
-        runs_departed=not relation.peer or state.behaviour.peer_departed,
+        runs_departed=relations.runs_departed(state, relation, unit.application),
     )

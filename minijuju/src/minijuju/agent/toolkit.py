@@ -15,6 +15,8 @@ from minijuju.model import charm, errors, formats
 lazy from minijuju.agent import hookcontext
 
 FORMATS = ("smart", "json", "yaml")
+_AGENT_TOOLS = frozenset({"is-leader", "juju-log", "relation-ids", "relation-list"})
+"""The tools that an agent answers without the controller."""
 
 
 class UsageError(errors.JujuError):
@@ -131,6 +133,8 @@ def call(
             )
         if spec.needs_task and (context.task is None or context.task.name == "juju-exec"):
             raise errors.JujuError("not running an action")
+        if context.unit_deleted and argv[0] not in _AGENT_TOOLS:
+            raise errors.JujuError(f'unit "{context.unit_name}" not found')
         result = _run(spec, Call(context, argv[0], flags, words, read, services))
     except errors.JujuError as error:
         return error.code, "", f"ERROR {error.text}\n"

@@ -64,6 +64,22 @@ class Behaviour:
         source=f"juju/juju#23326; {OBSERVED}, intermittent",
         test="test_visibility_of_removed_peer_depends_on_juju_version",
     )
+    remote_departed: bool = _differs(
+        "A consumer in another model runs `departed` for a removed unit, and `relation-list` "
+        "drops it (otherwise it stays, with its last databag)",
+        *(True, False),
+        labels=ONLY_IN_3_6,
+        source="observed on Juju 4.0.18 (LXD)",
+        test="test_visibility_of_removed_remote_unit_depends_on_juju_version",
+    )
+    deletes_during_stop: bool = _differs(
+        "A removed unit without storage or subordinates is deleted during `stop`: hook tools that "
+        "need the controller fail, and `remove` does not run",
+        *(False, True),
+        labels=ONLY_IN_4,
+        source="observed on Juju 4.0.18 (LXD), intermittent",
+        test="test_last_hook_of_removed_unit_depends_on_juju_version",
+    )
     new_endpoints: bool = _differs(
         "`refresh` to a charm with an additional endpoint",
         *(True, False),
@@ -281,7 +297,8 @@ LIMITATIONS = (
         "A cross-model relation has another model's UUID, hides the consumer's name, and limits "
         "the sharing of secrets",
         "with the model option `minijuju-remote-applications=APP,...`, `relation-model-get` gives "
-        "another UUID between these applications and the others; nothing else changes",
+        "another UUID between these applications and the others, and on 4.0 they keep listing "
+        "the others' removed units; nothing else changes",
         "test_remote_application_appears_to_be_in_another_model",
     ),
     Limitation(
@@ -341,10 +358,9 @@ LIMITATIONS = (
         "none: intermittent",
     ),
     Limitation(
-        "4.0: a dying unit without relations may be gone before `stop` and `remove` have run "
-        "(a defect)",
-        "both run",
-        "none: intermittent",
+        "4.0: a dying unit may be deleted at any point before, in or after `stop` (a defect)",
+        "always as `stop` begins; `status` lists the unit until that hook has ended",
+        "test_last_hook_of_removed_unit_depends_on_juju_version",
     ),
     Limitation(
         "Series upgrades, payloads, metrics",

@@ -213,6 +213,8 @@ class Unit:
     force_at: float | None = None
     """The time at which a forced removal stops waiting for the agent."""
     destroy_storage: bool = False
+    deleted_at_stop: bool = False
+    """The controller deletes this dying unit as its `stop` hook begins."""
     state: AgentState = dataclasses.field(default_factory=AgentState)
 
 

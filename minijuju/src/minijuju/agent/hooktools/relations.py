@@ -6,6 +6,7 @@ from typing import Any
 
 from minijuju.agent import toolkit
 from minijuju.model import errors, records
+from minijuju.model.rules import relations
 
 
 @toolkit.tool("relation-ids", form="smart")
@@ -64,7 +65,7 @@ def relation_model_get(call: toolkit.Call) -> dict[str, str]:
     """
     call.context.check_not_dropped(call.relation())
     state = call.context.state
-    remote = str(state.model.config.get("minijuju-remote-applications", "")).split(",")
+    remote = relations.remote_applications(state)
     sides = {end.application in remote for end in call.context.relation(call.relation()).endpoints}
     if len(sides) == 1:
         return {"uuid": state.uuid}

@@ -29,6 +29,8 @@ def destroy_unit(
         destroy_unit(state, subordinate, force=force, no_wait=no_wait)
     if unit.life == records.ALIVE:
         unit.life = records.DYING
+        held = unit.principal or state.subordinates_of(unit.name) or state.storage_of(unit.name)
+        unit.deleted_at_stop = state.behaviour.deletes_during_stop and not held
     if not unit.state.deployed and unit.agent.current == "allocating":
         remove_unit(state, unit)
 

@@ -176,6 +176,20 @@ def are_principal_and_subordinate(state: store.ModelState, one: str, two: str) -
     return first.principal == two or second.principal == one
 
 
+def remote_applications(state: store.ModelState) -> list[str]:
+    """Return the applications that are to behave as consumers in another model."""
+    return str(state.model.config.get("minijuju-remote-applications", "")).split(",")
+
+
+def runs_departed(state: store.ModelState, relation: records.Relation, application: str) -> bool:
+    """Return whether an application's units learn that another unit has left a relation."""
+    if relation.peer:
+        return state.behaviour.peer_departed
+    remote = remote_applications(state)
+    consumes = application in remote and relation.other(application).application not in remote
+    return state.behaviour.remote_departed or not consumes
+
+
 def members(
     state: store.ModelState, relation: records.Relation, unit: records.Unit
 ) -> dict[str, int]:
