@@ -28,6 +28,7 @@ _WORK: tuple[tuple[str, Callable[[SharedCluster], object], bool], ...] = (
     ("Local snapshot", routine_work.take_local_snapshot, False),
     ("`defrag`", member_changes.defragment, True),
     ("Rolling restart", member_changes.restart, True),
+    ("Rolling reboot", member_changes.reboot, True),
     ("Patch upgrade", member_changes.upgrade, True),
     ("Adding a unit", member_changes.add_unit, True),
     ("Removing the raft leader's unit", member_changes.remove_raft_leader, True),

@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from benchmarks.support.shared_cluster import SharedCluster
 
 _STARTED = "systemctl show etcd --property=ActiveEnterTimestampMonotonic --value"
+_BOOT_ID = "cat /proc/sys/kernel/random/boot_id"
 
 
 def restart(shared: SharedCluster) -> None:
@@ -23,6 +24,11 @@ def restart(shared: SharedCluster) -> None:
     juju, app = shared.cluster.juju, shared.cluster.app
     changed = {"max-txn-ops": int(juju.config(app)["max-txn-ops"]) + 1}
     _await_restarts(shared, lambda: juju.config(app, changed))
+
+
+def reboot(shared: SharedCluster) -> None:
+    """Run `restart reboot=true`."""
+    _await_restarts(shared, lambda: shared.cluster.run("restart", reboot=True), _BOOT_ID)
 
 
 def upgrade(shared: SharedCluster) -> None:
@@ -35,12 +41,15 @@ def upgrade(shared: SharedCluster) -> None:
         _await_restarts(shared, lambda: release.attach(cluster, tarball))
 
 
-def _await_restarts(shared: SharedCluster, start: Callable[[], object]) -> None:
+def _await_restarts(
+    shared: SharedCluster, start: Callable[[], object], command: str = _STARTED
+) -> None:
+    """Call `start`, and wait until the output of a command has changed on every unit."""
     cluster = shared.cluster
-    before = set(cluster.everywhere(_STARTED).items())
+    before = set(cluster.everywhere(command).items())
     start()
     eventually(
-        lambda: before.isdisjoint(cluster.everywhere(_STARTED).items()), deployment.TIMEOUT, 10
+        lambda: before.isdisjoint(cluster.everywhere(command).items()), deployment.TIMEOUT, 10
     )
     deployment.await_healthy_status(cluster, UNITS)
 

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from msgspec import structs
 
-from cluster.analysis import queries, quorum_loss, wording
+from cluster.analysis import queries, quorum_loss, reboots, wording
 from cluster.ca import rotation
 from cluster.model import steps
 from cluster.model.steps import Steps
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 _START, _RESTART = "start etcd", "restart etcd"
 _RECOVER, _UPGRADE = "recover the cluster", "continue the upgrade"
 _REPLACE, _REMOVE_LEARNER = "replace this unit's member", "remove a stuck learner"
-_ROLL = "restart the members one at a time"
+_ROLL, _REBOOT = "restart the members one at a time", "reboot this machine"
 
 WOULD: Mapping[Rule, str] = {
     bootstrap.bootstrap_again: "bootstrap the cluster again",
@@ -43,6 +43,7 @@ WOULD: Mapping[Rule, str] = {
     leave.remove_orphaned_member: "remove the member of a removed unit",
     rolling_restart.grant_lock: _ROLL,
     rolling_restart.restart: _RESTART,
+    rolling_restart.reboot: _REBOOT,
     rolling_restart.replace_marked_member: _REPLACE,
     stalls.restart_hung: _RESTART,
     stalls.yield_leadership: "move raft leadership",
@@ -100,9 +101,11 @@ def list_withheld(view: View, rules_of: Callable[[View], tuple[Rule, ...]]) -> t
     free = structs.replace(view, policy=structs.replace(view.policy, paused=False))
     held = [rule for rule in rules_of(free) if rule not in rules_of(view)]
     found = [WOULD[rule] for rule in held if _acts(free, rule(free) or ())]
-    # These two are known before any rule returns a step, because they first wait for other units.
-    if rolling_restart.wants_lock(free, queries.own_unit(free)) and _ROLL not in found:
+    # These are known before any rule returns a step, because they first wait for other units.
+    if rolling_restart.needs_restart(free, queries.own_unit(free)) and _ROLL not in found:
         found.append(_RESTART)
+    if queries.own_unit(free) in reboots.list_pending(free):
+        found.append(_REBOOT)
     if quorum_loss.is_choosing_survivor(free):
         found.append(_RECOVER)
     return tuple(dict.fromkeys(found))

@@ -14,7 +14,7 @@ import msgspec
 from msgspec import structs
 
 from cluster import pause
-from cluster.analysis import data_gate, queries
+from cluster.analysis import data_gate, queries, reboots
 from cluster.analysis.data_gate import DataVerdict
 from cluster.ca import rotation
 from cluster.model import generation
@@ -178,6 +178,7 @@ RULES: tuple[tuple[Rule, set[tuple[bool, bool]], Modes], ...] = (
     (takeover.join_old_cluster, UNIT, Modes(TAKEOVER, paused=WAITS)),
     (rollout.dry_run, UNIT, Modes(OWN, paused=WAITS)),
     (rolling_restart.replace_marked_member, UNIT, Modes(OWN, paused=WAITS)),
+    (rolling_restart.reboot, UNIT, Modes(OWN, paused=WAITS)),
     (rolling_restart.restart, UNIT, Modes(OWN, TAKEOVER, PROMOTION, paused=WAITS)),
     (local_member.retry_start, UNIT, Modes(OWN, PROMOTION, paused=WAITS)),
     (takeover.retry_start, UNIT, Modes(TAKEOVER, paused=WAITS)),
@@ -201,6 +202,8 @@ def plan(view: View) -> Plan:
     if not steps and not view.dying and _needs_polling(view, state):
         steps = (ScheduleReconcile(SLOW),) if withheld else _schedule_poll(view, state)
     advice = advisories.list_advisories(view) if state is State.HEALTHY else ()
+    if state is State.STANDBY:
+        advice = tuple(reboots.list_advisories(view))
     return Plan(steps, state, message, keys, withheld, advice)
 
 
@@ -353,7 +356,6 @@ def timer_keys(view: View) -> tuple[str, ...]:
         keys += join.learner_timer_keys(view)
     elif join.may_join(view):
         keys.append(join.queue_timer_key(view))
-    if queries.lock_holder(view):
-        keys.append(queries.lock_timer_key(view))
+    keys += rolling_restart.timer_keys(view)
     # An upgrade must not time out while the pause keeps it from making progress.
     return (*keys, *(() if view.mode.paused else rollout.timer_keys(view)))

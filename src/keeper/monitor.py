@@ -22,6 +22,7 @@ from cluster.model.view import Member
 from etcd.client.api import Client
 from etcd.faults import crashes
 from etcd.server import service
+from machine import boot
 from machine.waiting import Backoff
 
 log = logging.getLogger("etcd-keeper")
@@ -232,6 +233,20 @@ class AuthWatch:
         # each poll. Only an administrator can disable it.
         self._recorded = recorded
         self._paused_until = time.monotonic() + _AUTH_PAUSE if enabled or recorded else -math.inf
+
+
+class RebootWatch:
+    """Triggers a hook when packages ask for a reboot, so that `health` on every unit says so."""
+
+    def __init__(self, trigger_hook: Callable[[], object]) -> None:
+        self._trigger_hook = trigger_hook
+        self._outdated = False
+
+    def poll(self, _: keeper_files.Inputs) -> None:
+        """Trigger a hook if the request has appeared or disappeared."""
+        if (outdated := boot.is_outdated()) != self._outdated:
+            self._trigger_hook()
+            self._outdated = outdated
 
 
 class CrashWatch:

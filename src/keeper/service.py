@@ -42,7 +42,7 @@ from keeper.exporter import Exporter
 from keeper.fencing import FenceGuard
 from keeper.maintenance import disk_space
 from keeper.maintenance.maintainer import Maintainer, MaintenancePaths
-from keeper.monitor import AuthWatch, ClusterMonitor, CrashWatch
+from keeper.monitor import AuthWatch, ClusterMonitor, CrashWatch, RebootWatch
 from keeper.standby.primary import PrimaryLink, UpdatePublisher
 from keeper.standby.tasks import StandbyTasks
 from machine import untrusted
@@ -110,6 +110,7 @@ def _start_tasks(
         ("remote-metrics-port", remote_exporter.apply_config, 5.0, 5.0),
         ("disk-watch", disk_watch.DiskWatch(trigger).poll, disk_watch.INTERVAL, 60.0),
         ("crash-watch", CrashWatch(trigger).poll, 5.0, 60.0),
+        ("reboot-watch", RebootWatch(trigger).poll, 5.0, 60.0),
         ("standby-archive", standby.follow_archive, 1.0, 30.0),
         ("standby-fencing", PrimaryLink(trigger).check, 1.0, 5.0),
         ("standby-fencing-copy", PrimaryLink(trigger, copy=True).check, 1.0, 5.0),

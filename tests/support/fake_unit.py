@@ -121,6 +121,9 @@ class Peers:
             self.app_state[key] = value
         return self.app_state != before
 
+    def reboot_request(self) -> None:
+        return None
+
     def restart_lock(self) -> RestartLock:
         return self.granted
 

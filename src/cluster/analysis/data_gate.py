@@ -33,7 +33,7 @@ ORDER_WAIT = 120.0
 
 Juju gives a new unit its relations one by one, so its first hooks may not know the remote yet.
 """
-_RESTARTS = (steps.Restart, steps.EndHold, steps.SwitchBack)
+_RESTARTS = (steps.Restart, steps.Reboot, steps.EndHold, steps.SwitchBack)
 
 
 class DataVerdict(enum.Enum):

@@ -250,7 +250,7 @@ def keeps_quorum(view: View, planned: tuple[steps.Step, ...]) -> bool:
         return True
     if any(isinstance(s, steps.Stop) for s in planned):
         return absence.may_be_away(view.etcd.members, own, Absence.STOP)
-    restarts = any(isinstance(s, steps.Restart) for s in planned)
+    restarts = any(isinstance(s, steps.Restart | steps.Reboot) for s in planned)
     return not restarts or may_restart(view, own)
 
 
@@ -419,6 +419,17 @@ def needs_config_restart(view: View, unit: Unit) -> bool:
     if member is None or member.learner:
         return False
     return (unit.stale or has_moved(member, unit)) and has_committed_data(view, unit)
+
+
+def is_raft_leader(view: View, unit: Unit) -> bool:
+    """Return whether the unit's member is the raft leader."""
+    member = member_of(view, unit)
+    return member is not None and member.id == view.etcd.leader
+
+
+def raft_leader_last(view: View, units: Iterable[Unit]) -> list[Unit]:
+    """Return the units in an order of restarts that changes the raft leader only once."""
+    return sorted(units, key=lambda unit: is_raft_leader(view, unit))
 
 
 def holds_lock(view: View) -> bool:

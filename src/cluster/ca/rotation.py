@@ -40,13 +40,6 @@ def needs_restarts(view: View) -> bool:
     return view.mode.has(Operation.CA_ROTATION)
 
 
-def restart_order(view: View, units: list[Unit]) -> list[Unit]:
-    """Sort units so that the raft leader restarts last during a rotation."""
-    if not needs_restarts(view):
-        return units
-    return sorted(units, key=lambda unit: unit.member_id == view.etcd.leader)
-
-
 # Rules of the Juju leader.
 
 

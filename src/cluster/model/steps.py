@@ -199,8 +199,25 @@ class Restart(Step, frozen=True):
     hung: bool = False
 
 
+class StopKeeper(Step, frozen=True):
+    """Stop the keeper, which uploads the last changes and leaves its duties to another unit.
+
+    Unless `Reboot` follows, the same hook starts the keeper again.
+    """
+
+
+class Reboot(Step, frozen=True):
+    """Stop etcd, and have Juju reboot the machine after this hook. The restart lock stays held.
+
+    Juju can take minutes to begin. With etcd stopped, every unit knows that the member is away.
+    """
+
+    ends_hook: ClassVar[bool] = True
+    final: ClassVar[bool] = True
+
+
 class ReleaseLock(Step, frozen=True):
-    """Release the restart lock without a restart."""
+    """Release the restart lock without a restart, or after a reboot."""
 
 
 class AddLearner(Step, frozen=True):

@@ -73,6 +73,7 @@ TASKS = {
     "size-recorder": Modes(*_WITH_MEMBER, paused=RUNS),
     "disk-watch": Modes(*_WITH_MEMBER, paused=RUNS),
     "crash-watch": Modes(*_WITH_MEMBER, paused=RUNS),
+    "reboot-watch": Modes(*Stage, paused=RUNS),
     "fencing": Modes(*Stage, paused=RUNS),
     "metrics-port": Modes(*Stage, paused=RUNS),
     "remote-metrics-port": Modes(*Stage, paused=RUNS),

@@ -1,14 +1,21 @@
-"""Rules for the restart lock, which makes voters restart one at a time."""
+"""Rules for the restart lock, which makes voters restart or reboot one at a time.
+
+The raft leader goes last, so that leadership moves only once. While it moves, raft drops the
+writes that reach the old leader, and one that a follower has forwarded fails only at its timeout.
+"""
 
 from __future__ import annotations
 
-from cluster.analysis import queries, routing
-from cluster.ca import rotation
+from cluster.analysis import queries, reboots, routing
 from cluster.model import steps
 from cluster.model.steps import Steps
 from cluster.model.view import Member, Service, Unit, View
 from cluster.rules import local_member, stalls
 from cluster.upgrade import preflight, rollout
+
+REPORT_WAIT = 15.0
+"""Seconds that the raft leader's restart waits for the other units to report the same change."""
+_REPORT_TIMER = "raft-leader-stale"
 
 
 def grant_lock(view: View) -> Steps | None:
@@ -21,9 +28,8 @@ def grant_lock(view: View) -> Steps | None:
         return None
     number = view.restart_lock.number
     holder = view.unit(view.restart_lock.unit)
-    waiting = rollout.restart_order(
-        view, [u for u in queries.alive_units(view) if wants_lock(view, u)]
-    )
+    waiting = [u for u in queries.alive_units(view) if wants_lock(view, u)]
+    waiting = rollout.restart_order(view, queries.raft_leader_last(view, waiting))
     unused = queries.lock_holder(view) is not None
     if not waiting and not unused:
         return None
@@ -37,12 +43,12 @@ def grant_lock(view: View) -> Steps | None:
         waiting = [u for u in waiting if u in hung or _moved_out_of_reach(view, u)]
     cut_off = [u for u in queries.alive_units(view) if u.cut_off]
     # A hung member goes first: every other change waits for it to be healthy.
-    for candidate in sorted(rotation.restart_order(view, waiting), key=lambda u: u not in hung):
+    for candidate in sorted(waiting, key=lambda u: u not in hung):
         if candidate not in hung and any(u is not candidate for u in cut_off):
             # A member that cannot dial its peers depends on the connections that they have
             # opened to it. It would lose those connections if another member restarted.
             continue
-        if candidate not in hung and not rollout.may_get_lock(view, candidate):
+        if candidate not in hung and not _is_ready_for_lock(view, candidate):
             continue
         member = queries.member_of(view, candidate)
         if unused and candidate is holder and len(waiting) > 1:
@@ -51,6 +57,31 @@ def grant_lock(view: View) -> Steps | None:
         if member is not None and may_restart(view, member):
             return (steps.Grant(candidate.name, number + 1),)
     return (steps.Grant("", number + 1),) if unused and holder not in waiting else None
+
+
+def _is_ready_for_lock(view: View, unit: Unit) -> bool:
+    """Return whether the unit could use the lock now, as far as its reason for wanting it goes."""
+    if not needs_restart(view, unit):
+        # A second grant would reset the timer that shows how long the machine has been away.
+        return reboots.is_due(view, unit) and reboots.find_absent(view) is None
+    if _is_stale_raft_leader(view, unit) and view.elapsed(_REPORT_TIMER) < REPORT_WAIT:
+        return False
+    return rollout.may_get_lock(view, unit)
+
+
+def _is_stale_raft_leader(view: View, unit: Unit) -> bool:
+    """Return whether the unit leads raft, and must restart for a change that others may share."""
+    member = queries.member_of(view, unit)
+    if member is None or member.id != view.etcd.leader or queries.has_moved(member, unit):
+        return False
+    return queries.needs_config_restart(view, unit)
+
+
+def timer_keys(view: View) -> tuple[str, ...]:
+    """Return the keys of the restart lock's timers that should be running."""
+    held = (queries.lock_timer_key(view),) if queries.lock_holder(view) else ()
+    waits = view.leader and any(u.stale and _is_stale_raft_leader(view, u) for u in view.units)
+    return (*held, _REPORT_TIMER) if waits else held
 
 
 def _moved_out_of_reach(view: View, unit: Unit) -> bool:
@@ -65,7 +96,12 @@ def _moved_out_of_reach(view: View, unit: Unit) -> bool:
 
 
 def wants_lock(view: View, unit: Unit) -> bool:
-    """Return whether the unit's etcd must restart, which needs the restart lock."""
+    """Return whether the unit must restart its etcd or reboot, which needs the restart lock."""
+    return needs_restart(view, unit) or reboots.is_next(view, unit)
+
+
+def needs_restart(view: View, unit: Unit) -> bool:
+    """Return whether the unit's etcd must restart."""
     return (
         queries.needs_config_restart(view, unit)
         or rollout.needs_restart(view, unit)
@@ -106,12 +142,23 @@ def restart(view: View) -> Steps | None:
         return None
     if not queries.may_restart(view, member) or (not moved and queries.any_unit_leaving(view)):
         return None
-    if transfer := local_member.transfer_leadership(view, member):
-        return transfer  # The transfer takes seconds, so check the others' health again after it.
-    if seconds := _drain_time_left(view, member):
-        return (steps.ScheduleReconcile(seconds, within=seconds),)
     update = (steps.UpdateMember(member.id, own.peer_url),) if moved and own.peer_url else ()
-    return (*update, steps.Restart(release))
+    return _prepare_to_stop(view, member) or (*update, steps.Restart(release))
+
+
+def reboot(view: View) -> Steps | None:
+    """Reboot this unit's machine, if the operator has asked for that and every member is ready.
+
+    A pending restart comes first, because only a restart takes back options that etcd rejects.
+    """
+    own, member = queries.own_unit(view), queries.own_member(view)
+    if member is None or not view.ready or not reboots.is_due(view, own):
+        return None
+    if needs_restart(view, own) or queries.any_unit_leaving(view):
+        return None
+    if not queries.holds_lock(view) and len(view.etcd.members or ()) > 1:
+        return None
+    return _prepare_to_stop(view, member) or (steps.StopKeeper(), steps.Reboot())
 
 
 def replace_marked_member(view: View) -> Steps | None:
@@ -124,16 +171,23 @@ def replace_marked_member(view: View) -> Steps | None:
         return None
     if not rollout.needs_new_member(view, queries.own_unit(view)):
         return None
-    if transfer := local_member.transfer_leadership(view, member):
-        return transfer
-    if seconds := _drain_time_left(view, member):
-        return (steps.ScheduleReconcile(seconds, within=seconds),)
-    return (
+    return _prepare_to_stop(view, member) or (
         steps.RemoveMember(member.id),
         steps.Stop(),
         steps.SetAside("the upgrade from etcd 3.4 had marked its member as removed"),
         steps.ReleaseLock(),
     )
+
+
+def _prepare_to_stop(view: View, member: Member) -> Steps:
+    """Return the steps that must come before this unit's member stops, or () if none are left.
+
+    They take seconds, so the other members' health is checked again after them.
+    """
+    if transfer := local_member.transfer_leadership(view, member):
+        return transfer
+    seconds = _drain_time_left(view, member)
+    return (steps.ScheduleReconcile(seconds, within=seconds),) if seconds else ()
 
 
 def _drain_time_left(view: View, member: Member) -> float:

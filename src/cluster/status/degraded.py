@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from cluster.analysis import queries, wording
+from cluster.analysis import queries, reboots, wording
 from cluster.model import generation
 from cluster.model.view import Member, PeerPort, Unit, View
 from cluster.rules import stalls
@@ -55,9 +55,13 @@ def _describe_orphan(view: View, member: Member) -> str:
 def _describe_unreachable(view: View, member: Member) -> str:
     unit = queries.unit_of(view, member)
     machine_is_up = member.peer_port is not PeerPort.UNREACHABLE
+    headline = f"{wording.member_label(member)} is not responding"
+    if unit is not None and unit == reboots.find_absent(view):
+        if not reboots.is_overdue(view):
+            return f"{unit.name} is rebooting"
+        headline = f"{unit.name} has not returned from its reboot"
     if unit is not None and machine_is_up and not queries.has_moved(member, unit):
         return _describe_on_running_machine(view, member, unit)
-    headline = f"{wording.member_label(member)} is not responding"
     if unit is None or unit.name == view.me:
         return headline
     if not unit.alive:
@@ -91,7 +95,7 @@ def _describe_on_running_machine(view: View, member: Member, unit: Unit) -> str:
     name = generation.member_name(unit.name)
     if member.clock_ahead:
         return f"The certificate of {name} is not valid yet. Correct the clock of {unit.name}"
-    if view.restart_lock.is_held_by(unit):
+    if view.restart_lock.is_held_by(unit) and unit != reboots.find_absent(view):
         return f"{name} is restarting"
     if not queries.has_started(member):
         return f"{name} has not started yet"

@@ -162,15 +162,13 @@ def _has_begun(view: View, record: Upgrade) -> bool:
 def restart_order(view: View, units: list[Unit]) -> list[Unit]:
     """Sort units into the order in which they restart during an upgrade.
 
-    The raft leader restarts last. In a rollback, the unit that was upgraded last restarts first.
-    Units with a new address or new options precede all others, because the cluster may be
-    unhealthy until they have restarted.
+    In a rollback, the unit that was upgraded last restarts first. Units with a new address or new
+    options precede all others, because the cluster may be unhealthy until they have restarted.
+    The given order decides the rest.
     """
     record = running_record(view)
-    lead = view.etcd.leader
     if record is None:
         return units
-    units = sorted(units, key=lambda u: lead is not None and u.member_id == lead)
     if record.phase is Phase.RETURNING:
         units = sorted(units, key=lambda u: -u.released_lock)
     return sorted(units, key=lambda u: not queries.needs_config_restart(view, u))

@@ -232,7 +232,8 @@ def _needs_stop_lock(step: steps.Step, view: View, own: Member) -> bool:
     # A keeper stops a member only in a fully healthy cluster.
     healthy = absence.may_be_away(members, own, Absence.DEFRAG)
     match step:
-        case steps.Restart():  # A keeper never stops a member with a small database.
+        case steps.Restart() | steps.Reboot():
+            # A keeper never stops a member with a small database.
             applies = healthy and not all(blocking.is_allowed(m.size) for m in members)
         case steps.RemoveMember(member_id=member_id):
             others_leave = any(not unit.alive and unit.name != view.me for unit in view.units)

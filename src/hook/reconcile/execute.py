@@ -8,6 +8,8 @@ import pathlib
 import time
 from typing import TYPE_CHECKING
 
+from ops import hookcmds
+
 import errors
 import progress
 from cluster.model import steps
@@ -22,7 +24,8 @@ from etcd.server.config import InitialClusterState
 from hook.backups import fencing
 from hook.context import config_rollout, local_state
 from hook.reconcile import join_progress
-from machine import files
+from keeper import systemd_unit
+from machine import files, systemd
 from machine.waiting import wait_until
 
 if TYPE_CHECKING:
@@ -39,6 +42,7 @@ PROMOTE_INTERVAL = 0.05  # seconds between attempts to promote a learner
 YIELD_WAIT = 2.0  # seconds that a stalled raft leader gets to transfer leadership
 INITIAL_MEMBERS_WAIT = 5.0  # seconds that the Juju leader waits for the other restored members
 START_WAIT = 20  # seconds that a hook waits for a started etcd to become a member
+REBOOT_RETRY = 60.0  # seconds after which a hook starts etcd again, if no reboot has begun
 
 
 class Executor:
@@ -248,6 +252,21 @@ class Executor:
         (service.start if step.release else service.restart)(wait=START_WAIT)
         config_rollout.revert_if_failed(self._node, START_WAIT)
         etcd_config.enable_initial_check()
+
+    @do.register
+    def _stop_keeper(self, step: steps.StopKeeper) -> None:
+        systemd.systemctl("stop", systemd_unit.UNIT)
+
+    @do.register
+    def _reboot_machine(self, step: steps.Reboot) -> None:
+        try:
+            hookcmds.juju_reboot()
+        except hookcmds.Error as error:  # as in an action, which leaves it to the next hook
+            raise errors.ToolError(f"Juju did not reboot: {error.stderr.strip()}") from error
+        self._node.local_state.update_counters(restarted=self._node.peers.restart_lock().number)
+        # Juju does not reboot after a hook that fails, and does not repeat a scheduled hook.
+        self._node.schedule_reconcile_exactly(REBOOT_RETRY)
+        service.stop()
 
     @do.register
     def _roll_back_release(self, step: steps.SwitchBack) -> None:

@@ -28,7 +28,7 @@ from cluster.model.generation import Generation, Source
 from cluster.model.role_record import RoleRecord
 from cluster.model.rotation_record import Overlap, Rotation, RotationStage
 from cluster.model.upgrade_record import Upgrade
-from cluster.model.view import RestartLock, Unit
+from cluster.model.view import RebootRequest, RestartLock, Unit
 from machine.untrusted import InputError
 from relations.peer import app_secrets, goal_state, network, schema
 from relations.peer.app_secrets import AUTHORITIES
@@ -170,6 +170,14 @@ class Peers:
         The ID is random, because a counter could repeat after a restore of the Juju controller.
         """
         self.set_state(_RESTART_REQUEST, secrets.token_hex(8))
+
+    def reboot_request(self) -> RebootRequest | None:
+        """Return the last request to reboot the machines, unless it was cancelled."""
+        return self._read_record("reboot", schema.REBOOT.read_json)
+
+    def set_reboot_request(self, request: RebootRequest | None) -> bool:
+        """Have the machines reboot one at a time, or cancel that with None. Leader only."""
+        return self._bags.set_record("reboot", schema.REBOOT.to_json(request) if request else "")
 
     def upgrade(self) -> Upgrade | None:
         """Return the record of the latest etcd upgrade, or None before the first."""

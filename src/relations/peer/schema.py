@@ -15,7 +15,7 @@ from cluster.ca.migration import TrackedCA
 from cluster.model.generation import UNIT_NAME, Generation, detail_from_json, detail_to_json
 from cluster.model.role_record import RoleRecord
 from cluster.model.upgrade_record import Upgrade
-from cluster.model.view import RestartLock, Unit
+from cluster.model.view import RebootRequest, RestartLock, Unit
 from machine import codec, untrusted
 from machine.untrusted import InputError
 
@@ -157,6 +157,7 @@ _RELEASES = {
     "bundled": _TOKEN,
 }
 ROLE = codec.Codec(RoleRecord)
+REBOOT = codec.Codec(RebootRequest, {"units": _UNIT_FORM, "boots": _TOKEN})
 UPGRADE = codec.Codec(
     Upgrade,
     {**_RELEASES, "to": _TOKEN, "reason": codec.Form(sanitize=True)},
@@ -177,6 +178,7 @@ _UNIT = codec.Codec(
         "voters_of": _or_empty(_TOKEN),
         "known_token": _or_empty(_TOKEN),
         "options": _or_empty(_TOKEN),
+        "id": _or_empty(_TOKEN),
         "member": codec.Form(re.compile(r"[A-Za-z0-9._-]{1,110}"), allow_empty=True),
         "member_id": codec.Form(hexadecimal=True),
         "requested_release": _or_empty(_TOKEN),

@@ -9,6 +9,7 @@ from cluster.rules import restore
 from integration.consistency import (
     archive_cases,
     member_cases,
+    reboot_cases,
     rotation_cases,
     standby_cases,
     takeover_cases,
@@ -429,6 +430,12 @@ CASES = {
             "The raft leader hangs",
             "a raft leader that serves no reads is named and restarted",
             member_cases.hung_member,
+        ),
+        Case(
+            "patch-day",
+            "A machine stays down in a round of reboots",
+            "a round of reboots waits for a machine that stays down, and clients keep writing",
+            reboot_cases.patch_day,
         ),
         Case(
             "takeover",

@@ -803,12 +803,15 @@ def verbs_of(seed: int) -> tuple[str, ...]:
 
 def _history(seed: int, verbs: tuple[str, ...], trace: bool = False) -> History:
     """Return the history of a seed. Of every twenty, four mix the modes."""
-    from simulation.membership import defrags, mixed, pauses, takeover  # They import this module.
+    # They import this module.
+    from simulation.membership import defrags, mixed, pauses, reboots, takeover
 
     if verbs == ("mixed",) or (not verbs and seed % 20 in (7, 8, 9, 11)):
         return mixed.History(seed, trace=trace)
     if verbs == ("defrags",) or (not verbs and seed % 20 == 12):
         return defrags.History(seed, trace=trace)
+    if verbs == ("reboots",) or (not verbs and seed % 20 == 14):
+        return reboots.History(seed, trace=trace)
     if verbs == ("pauses",) or (not verbs and seed % 20 == 6):
         return pauses.History(seed, trace=trace)
     if verbs == ("takeover",) or (not verbs and seed % 20 == 4):
@@ -833,7 +836,8 @@ def main() -> int:
     parser.add_argument("--histories", type=int, default=100_000)
     parser.add_argument("--first", type=int, default=0, help="first seed")
     parser.add_argument("--workers", type=int, default=multiprocessing.cpu_count())
-    events = f"`mixed`, `takeover`, `pauses`, `defrags`, or some of these: {', '.join(VERBS)}"
+    named = "`mixed`, `takeover`, `pauses`, `defrags`, `reboots`"
+    events = f"{named}, or some of these: {', '.join(VERBS)}"
     parser.add_argument("--verbs", default="", help=events)
     parser.add_argument("--show", type=int, help="print the history of this seed and stop")
     options = parser.parse_args()

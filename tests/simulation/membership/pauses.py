@@ -12,7 +12,7 @@ from support.any_record import replace
 
 _EVENTS = (check.VERBS, check.UPGRADES, check.MEMBER_FAULTS, check.TOTAL_LOSS, check.ROUTES)
 _NEVER = (
-    *(steps.Restart, steps.Grant, steps.YieldLeadership, steps.Rotate),
+    *(steps.Restart, steps.Reboot, steps.Grant, steps.YieldLeadership, steps.Rotate),
     *(steps.RecordUpgrade, steps.DryRun, steps.SwitchBack, steps.EnableDowngrade),
     *(steps.CancelDowngrade, steps.Compare, steps.Disarm),
 )

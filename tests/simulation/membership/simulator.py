@@ -1274,7 +1274,7 @@ class World:
             if not any(self.quorum(m, token) for m in near) and self.generation.token == token:
                 records = machine.current.members if machine.current else ()
                 alone = sum(not r.learner for r in records) <= 2 and isinstance(
-                    step, steps.Restart
+                    step, steps.Restart | steps.Reboot
                 )
                 if not alone:
                     raise Violation(f"{machine.name}: {step!r} cost the quorum")

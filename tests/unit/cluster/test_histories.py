@@ -11,7 +11,8 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from cluster.analysis import absence
+from cluster.analysis import absence, queries
+from cluster.analysis import reboots as reboot_policy
 from cluster.modes.table import OWN, RUNS, Modes
 from cluster.rules import rolling_restart
 from hook.reconcile import driver
@@ -22,6 +23,7 @@ from simulation.membership import (
     document,
     mode_bugs,
     pauses,
+    reboots,
     simulator,
     takeover,
 )
@@ -156,6 +158,47 @@ def test_unsafe_absence_is_detected(monkeypatch, module, name, bug, violation) -
     monkeypatch.setattr(module, name, bug)
     with pytest.raises(simulator.Violation, match=violation):
         test_histories_with_defrags_keep_invariants(range(500))
+
+
+@pytest.mark.parametrize("seeds", [range(15), slow(range(15, 500))], ids=["few", "many"])
+def test_histories_with_reboots_keep_invariants(seeds: range) -> None:
+    for seed in seeds:
+        reboots.History(seed).run()
+
+
+@pytest.mark.parametrize("events", [["reboot"], ["stale"], ["stale", "reboot"]], ids="-".join)
+@pytest.mark.parametrize("units", [3, 5])
+def test_round_without_faults_moves_the_raft_leader_once(units: int, events: list[str]) -> None:
+    for seed in range(units):
+        history = reboots.History(seed, units=units)
+        world = history.world
+        history.converge()
+        first = world.machines[f"etcd/{seed}"].current
+        world.led[first.token] = first.member
+        for event in events:
+            getattr(history, f"op_{event}")()
+        history.converge()
+        assert world.moves == 1
+        assert [world.boots[name] for name in world.machines] == [int("reboot" in events)] * units
+
+
+def _ignore_boots(view, pending=reboot_policy.list_pending):
+    return list(queries.alive_units(view)) if pending(view) else []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("module", "name", "bug", "violation"),
+    [
+        (reboot_policy, "list_unready", lambda *_: [], "is away"),
+        (reboot_policy, "list_pending", _ignore_boots, "unasked"),
+        (rolling_restart, "_prepare_to_stop", lambda *_: (), "as the raft leader"),
+    ],
+)
+def test_unsafe_reboot_is_detected(monkeypatch, module, name, bug, violation) -> None:
+    monkeypatch.setattr(module, name, bug)
+    with pytest.raises(simulator.Violation, match=violation):
+        test_histories_with_reboots_keep_invariants(range(500))
 
 
 def test_alarm_without_a_majority_converges() -> None:

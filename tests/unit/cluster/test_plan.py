@@ -1218,6 +1218,13 @@ class TestRestartLock:
         v = changed(v, 1, stale=False, released_lock=1)
         assert planner.plan(v).steps == (steps.Grant("etcd/2", 2),)
 
+    def test_raft_leader_waits_for_the_others_to_report_and_restart(self) -> None:
+        v = changed(view(), 0, stale=True)
+        assert do(v) == []
+        late = replace(v, timers=tuple((key, v.now - 16) for key in planner.plan(v).timers))
+        assert planner.plan(late).steps == (steps.Grant("etcd/0", 1),)
+        assert planner.plan(changed(late, 2, stale=True)).steps == (steps.Grant("etcd/2", 1),)
+
     def test_lock_waits_for_lagging_voter(self) -> None:
         """A lagging voter responds, but acknowledges no writes until it has the whole database."""
         members = [member(n, raft_index=90_000) for n in range(3)]
@@ -1230,7 +1237,7 @@ class TestRestartLock:
         v = changed(view(etcd=etcd(0, 0, 1, 2, stale=True)), 0, stale=True)
         v = replace(v, restart_lock=RestartLock("etcd/0", 4))
         assert do(v) == ["MoveLeader"]
-        assert do(changed(v, 0, released_lock=4)) == ["Grant"]
+        assert do(changed(v, 0, released_lock=4)) == []
         handed = replace(v.etcd, leader=member(1).id)
         assert do(replace(v, etcd=handed)) == ["Restart"]
         broken = replace(handed, members=(member(0), member(1), member(2, healthy=False)))
@@ -1283,10 +1290,10 @@ class TestRestartLock:
         assert planner.plan(gone).timers == ()
 
     def test_leader_polls_while_lock_is_held(self) -> None:
-        v = changed(view(restart_lock=RestartLock("etcd/1", 5)), 0, stale=True)
+        v = changed(view(restart_lock=RestartLock("etcd/1", 5)), 2, stale=True)
         assert [type(x) for x in planner.plan(v).steps] == [steps.ScheduleReconcile]
         late = replace(v, timers=((queries.lock_timer_key(v), v.now - 61),))
-        assert planner.plan(late).steps == (steps.Grant("etcd/0", 6),)
+        assert planner.plan(late).steps == (steps.Grant("etcd/2", 6),)
         other = replace(v, me="etcd/2", leader=False)
         assert planner.plan(other).steps == (), (
             "the unit gets a relation event, so it need not poll"

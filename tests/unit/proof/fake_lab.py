@@ -61,6 +61,7 @@ class Cluster:
         self.written = 0
         self.message = "Healthy"
         self.signer = "first CA"
+        self.boot_id = "first boot"
 
     def units(self) -> dict[str, Any]:
         status = types.SimpleNamespace(
@@ -103,7 +104,12 @@ class Cluster:
             return json.dumps({"auth_recorded": True})
         if "authorityKeyIdentifier" in command:
             return self.signer
+        if command.endswith("/boot_id"):
+            return self.boot_id
         return command.partition(" && echo ")[2]
+
+    def everywhere(self, command: str) -> dict[str, str]:
+        return {unit: self.shell(unit, command) for unit in self.juju.units}
 
     def members(self, unit: str) -> dict[str, Any]:
         assert unit in self.juju.units
@@ -206,6 +212,8 @@ class Lab:
     def run(self, action: str, where: str = "", *, lost: bool = False, **params: Any) -> Any:
         assert not where or where in self.juju.units
         self.say(f"run {action} {params}")
+        if params.get("reboot"):  # The round ends once the faults have.
+            self.after(lambda: setattr(self.cluster, "boot_id", "second boot"))
         if params.get("domain") == "client":
             self.cluster.message = "Healthy; run `juju run etcd/leader finish-rotation`"
         snapshot = {"path": "/a/snapshot.db"}

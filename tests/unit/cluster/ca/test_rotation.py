@@ -122,13 +122,6 @@ def test_learn_stage_needs_no_restarts():
     ]  # fmt: skip
 
 
-def test_raft_leader_restarts_last():
-    rotating = view(PEER)
-    names = [unit.name for unit in rotation.restart_order(rotating, list(rotating.units))]
-    assert names == ["etcd/1", "etcd/2", "etcd/0"]
-    assert rotation.restart_order(view(None), list(rotating.units)) == list(rotating.units)
-
-
 def test_status_shows_stage_and_command():
     def said(record: Rotation, *finished: Stage) -> str:
         found = plan.plan(view(record, *finished))

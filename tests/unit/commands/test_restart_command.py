@@ -1,0 +1,97 @@
+"""`restart reboot=true` starts a round only if it can begin now, and `restart` cancels it."""
+
+from __future__ import annotations
+
+import contextlib
+import types
+from typing import Any
+
+import pytest
+
+from cluster.model.mode import Mode, Operation, Stage
+from cluster.model.view import Boot, RebootRequest
+from commands.framework.action_base import ActionError
+from commands.members import restart
+from hook.reconcile import fast_path
+from relations.peer import schema
+from unit.cluster.views import member, record, unit
+
+
+class Host:
+    """The leader of a healthy cluster, which is also its own peer relation and etcd client."""
+
+    application = "etcd"
+
+    def __init__(self, size: int = 3) -> None:
+        self.mode = Mode()
+        self.node = types.SimpleNamespace(peers=self)
+        self.known = [unit(n, boot=Boot(f"boot{n}")) for n in range(size)]
+        self.members = [member(n) for n in range(size)]
+        self.stored = ""
+        self.restarts = 0
+
+    def require_leader(self) -> None:
+        pass
+
+    def client(self) -> Any:
+        return contextlib.nullcontext(types.SimpleNamespace(observe=lambda: self))
+
+    def units(self) -> Any:
+        return self.known
+
+    def generation(self) -> Any:
+        return record(0, 1, 2)
+
+    def request_restart(self) -> None:
+        self.restarts += 1
+
+    def reboot_request(self) -> RebootRequest | None:
+        return schema.REBOOT.read_json(self.stored) if self.stored else None
+
+    def set_reboot_request(self, request: RebootRequest | None) -> None:
+        self.stored = schema.REBOOT.to_json(request) if request else ""
+
+
+@pytest.fixture(autouse=True)
+def _no_hooks(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(fast_path, "reconcile_soon", lambda _: None)
+
+
+@pytest.mark.parametrize("size", [1, 2, 3])
+def test_request_records_each_boot_and_warns_of_an_outage(size):
+    host: Any = Host(size)
+    results = restart._restart(host, reboot=True)
+    assert host.reboot_request().boots == tuple(f"boot{n}" for n in range(size))
+    assert ("warning" in results, host.restarts) == (size < 3, 0)
+
+
+@pytest.mark.parametrize(
+    "fault",
+    [
+        {"mode": Mode(Stage.TAKEOVER)},
+        {"mode": Mode(operations=(Operation.UPGRADE,))},
+        {"mode": Mode(operations=(Operation.REMOVAL,))},
+        {"members": [member(0), member(1), member(2, healthy=False)]},
+        {"members": [member(0), member(1)]},
+        {"known": [unit(n) for n in range(3)]},
+    ],
+)
+def test_round_that_cannot_begin_is_refused(fault):
+    host: Any = Host()
+    vars(host).update(fault)
+    with pytest.raises(ActionError):
+        restart._restart(host, reboot=True)
+    assert host.reboot_request() is None
+
+
+def test_plain_restart_cancels_the_round():
+    host: Any = Host()
+    assert "cancelled" not in restart._restart(host, reboot=False)["message"]
+    restart._restart(host, reboot=True)
+    assert "cancelled" in restart._restart(host, reboot=False)["message"]
+    assert (host.reboot_request(), host.restarts) == (None, 2)
+
+
+def test_stored_request_stays_readable():
+    text = '{"boots": ["0f3a"], "generation": 2, "units": ["etcd/0"]}'
+    assert schema.REBOOT.read_json(text) == RebootRequest(2, ("etcd/0",), ("0f3a",))
