@@ -436,10 +436,18 @@ member-remove:
   additionalProperties: false
 
 restart:
-  description: Restart etcd on every unit, one at a time.
+  description: Restart etcd on every unit, or reboot every machine, one at a time.
   x-help: |
     Restart etcd on every unit, one at a time, and only while the other members keep quorum. With
     one or two units, requests pause briefly. Leader only. Follow it in juju status.
+  params:
+    reboot:
+      type: boolean
+      default: false
+      description: |
+        Reboot the machines instead, with everything else on them. Each waits until every member is
+        healthy. With one or two units, etcd is down during each reboot. A restart without this
+        cancels the reboots that have not begun.
   additionalProperties: false
 
 move-leader:

@@ -18,6 +18,7 @@ TASKS = {
     "size-recorder": "Records the size and the revision, for `usage` and `undelete`.",
     "disk-watch": "Names a slow disk in the status.",
     "crash-watch": "Records the crashes of etcd.",
+    "reboot-watch": "Notices that updated packages ask for a reboot.",
     "fencing": "Stops this member if the cluster is restored without it.",
     "metrics-port": "Starts `metrics`, which serves metrics on this machine.",
     "remote-metrics-port": "Starts `remote-metrics`, which serves other machines.",
@@ -167,6 +168,10 @@ STATE_FILES = {
         "The remote of the `s3-credentials` relation, with its credentials. It outlasts the "
         "relation, for the last writes of a removal.",
         "The next full reconcile writes it again, unless the relation is gone.",
+    ),
+    "/run/etcd-charm/boot-id": (
+        "A random ID of this boot. The machine reboots if `restart reboot=true` has recorded it.",
+        "The machine counts as rebooted.",
     ),
     "/run/etcd-charm/reported-release": (
         "The release whose version `juju status` shows.",

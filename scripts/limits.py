@@ -248,6 +248,7 @@ def timeouts() -> Rows:
             "For a quorum, before it counts as lost",
             f"{duration(POLICY.quorum_wait)}, or three times `election-timeout` if that is longer",
         ),
+        ("For a machine that reboots, before it counts as overdue", duration(POLICY.reboot_wait)),
         (
             "For a stuck learner, before it is added again",
             scaled(POLICY.learner_deadline, queries.TRANSFER_RATE),

@@ -341,5 +341,5 @@ class EtcdCharm(ops.CharmBase):
 
 
 if __name__ == "__main__":
-    with process.running_ops():
+    with process.running_ops(), failures.ending_if_deleted():
         ops.main(EtcdCharm)

@@ -36,10 +36,12 @@ from backup.standby import status as standby_status
 from cluster import pause
 from cluster.model import advisory
 from cluster.model.advisory import Advisory, Topic
+from cluster.model.steps import Reboot
 from cluster.plan import Plan, State
 from cluster.status import messages
 from etcd.datadir.root import DataRoot
 from etcd.release import install
+from etcd.server import service
 from hook import advisories, maintenance, unit_status
 from hook.access import manager as access_manager
 from hook.access import record as access_record
@@ -123,6 +125,9 @@ def run(charm: Charm, node: Node, recover: str | None = None) -> UnitStatus:
     if plan.state is State.RECORD_OUTDATED:
         # Clients and the keeper must keep the members that run, which this record does not name.
         return UnitStatus(plan.state.value, plan.status, plan.message)
+    if Reboot() in plan.steps and not service.pids():
+        # The remaining phases would start the keeper again.
+        return UnitStatus(State.DEGRADED.value, State.DEGRADED.status, "Rebooting the machine")
     steady = not plan.steps and node.local_state.known_voters() == voters
     clients = serve_clients(charm, node, certs, steady=steady)
     found = (*configure_tools(charm, node), storage_problem, clients.problem)

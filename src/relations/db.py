@@ -3,10 +3,11 @@
 A client application may read the databag of any etcd unit. So every unit publishes the same
 values, and publishes either all of them or none.
 
-On Juju 4, a unit that was removed with `--force` can stay visible to a client in another model,
-with its last databag. The remaining units cannot change that databag. Each unit therefore also
-publishes `first_unit`, the lowest unit number that is still in use. The charm library uses that
-number to find a unit that still exists.
+On Juju 4, a removed unit can stay visible to a client in another model, with its last databag. The
+remaining units cannot change that databag. Each unit therefore also publishes `first_unit`, the
+lowest unit number that is still in use. The charm library uses that number to find a unit that
+still exists. A departing unit does not clear its databag: some clients read only one arbitrary
+unit, and would lose at once the credentials that otherwise work until they expire.
 """
 
 from __future__ import annotations

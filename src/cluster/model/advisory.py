@@ -42,6 +42,7 @@ class Topic(enum.Enum):
     RETAINED_DATA = "retained-data"
     OLD_CA = "old-ca"
     CLEAR_TEXT = "clear-text"
+    REBOOT_REQUIRED = "reboot-required"
     OUTDATED = "outdated"
     NEW_RELEASE = "new-release"
     MIXED_VERSIONS = "mixed-versions"

@@ -89,6 +89,32 @@ class RestartLock(msgspec.Struct, frozen=True):
         return unit.name == self.unit and unit.released_lock < self.number
 
 
+class Boot(msgspec.Struct, frozen=True):
+    """The current boot of a unit's machine.
+
+    Attributes:
+        id: a random ID that changes when the machine reboots, "" if the unit has published none.
+        outdated: updated packages ask for a reboot.
+    """
+
+    id: str = ""
+    outdated: bool = False
+
+
+class RebootRequest(msgspec.Struct, frozen=True):
+    """The operator's last request to reboot the machines; see `cluster.analysis.reboots`.
+
+    Attributes:
+        generation: the number of the committed generation at that time.
+        units: the units at that time.
+        boots: the `Boot.id` of each of those units.
+    """
+
+    generation: int
+    units: tuple[str, ...]
+    boots: tuple[str, ...]
+
+
 class Fenced(msgspec.Struct, frozen=True):
     """The reason why this unit stopped its own etcd: it found a newer cluster running.
 
@@ -215,6 +241,7 @@ class Unit(msgspec.Struct, frozen=True):
         ahead: set while its machine or its disk is ahead of the generation record.
         disk_full: see `Disk.full`.
         foreign, unchecked_copy, checked_transfers, stored: see `Disk`.
+        boot: the current boot of its machine.
     """
 
     name: str
@@ -265,6 +292,7 @@ class Unit(msgspec.Struct, frozen=True):
     checked_transfers: str = ""
     foreign: bool = False
     stored: StoredMembers | None = None
+    boot: Boot = Boot()
 
     def failure_of(self, token: str) -> Failure | None:
         """Return why the unit could not prepare or start the generation `token`, or None."""
@@ -474,6 +502,7 @@ class Policy(msgspec.Struct, frozen=True):
             its database is added.
         queue_wait: how long a joining unit waits for each unit ahead of it in the queue.
         quorum_wait: how long a quorum may fail to respond before it counts as lost.
+        reboot_wait: how long a reboot may take before the status calls the machine overdue.
         join_limit: how often in an hour a unit may fail to join, or have its data replaced.
         recover_quorum_loss: recover from a surviving disk automatically.
         recover_total_loss: recover from the newest stored data automatically.
@@ -491,6 +520,7 @@ class Policy(msgspec.Struct, frozen=True):
     confirm_deadline: float = 300.0
     queue_wait: float = 30.0
     quorum_wait: float = 60.0
+    reboot_wait: float = 600.0
     join_limit: int = 3
     recover_quorum_loss: bool = False
     recover_total_loss: bool = False
@@ -579,6 +609,7 @@ class View(msgspec.Struct, frozen=True, dict=True):
         repairs: the cluster's automatic repairs, newest first.
         order_problem: why this primary could not look for a promotion order. It is "" if it has
             looked, or need not look; see `data_gate.needs_order_check`.
+        reboot_request: the last request to reboot the machines, None if it was cancelled.
     """
 
     me: str
@@ -611,6 +642,7 @@ class View(msgspec.Struct, frozen=True, dict=True):
     repairs: tuple[Repair, ...] = ()
     role_record: RoleRecord = msgspec.field(default_factory=RoleRecord)
     order_problem: str = ""
+    reboot_request: RebootRequest | None = None
 
     @functools.cached_property
     def mode(self) -> Mode:

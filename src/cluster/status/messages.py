@@ -16,6 +16,7 @@ from cluster.analysis import (
     machine_check,
     queries,
     quorum_loss,
+    reboots,
     wording,
 )
 from cluster.analysis.data_gate import DataVerdict
@@ -604,6 +605,8 @@ def _check_quorum(view: View) -> Status | None:
         return State.BOOTSTRAPPING, _sentences("Bootstrapping the cluster", _firewall_advice(view))
     if status := _check_overdue_restore(view, generation):
         return status
+    if (absent := reboots.find_absent(view)) and not reboots.is_overdue(view):
+        return State.DEGRADED, f"No quorum while {absent.name} reboots"
     # A new unit may not know the other members' addresses yet.
     is_new = queries.own_unit(view).last_started < generation.number and view.disk.token is None
     if is_new or not queries.quorum_timed_out(view) or _may_be_loading(view, generation):
@@ -700,7 +703,7 @@ def _describe_cluster(view: View) -> Status:
             f"Bootstrapping the cluster. Waiting for {wording.join_names(starting)} to start"
         )
     if problems := degraded.list_problems(view):
-        return State.DEGRADED, "; ".join(problems)
+        return State.DEGRADED, "; ".join(filter(None, (*problems, reboots.describe_wait(view))))
     if queries.takeover_phase(view) is TakeoverPhase.SWITCHING:
         return State.TAKEOVER, takeover.describe_switch(view)
     if progress := rollout.describe_progress(view):

@@ -16,7 +16,7 @@ import errors
 from cluster import plan
 from cluster.analysis import join_limits, queries, unit_report, wording
 from cluster.model import generation, versions
-from cluster.model.view import Disk, Etcd, Fault, Member, Service, View
+from cluster.model.view import Boot, Disk, Etcd, Fault, Member, Service, View
 from cluster.rules import alarms, bootstrap
 from etcd.admin import peer_links, peer_port
 from etcd.client import metrics
@@ -29,7 +29,7 @@ from hook.certificates import clock_skew, trust_state
 from hook.context import configurator, local_state, repair_log, stamp_copy
 from hook.lifecycle.installed_releases import observe_releases
 from hook.reconcile import load_balancer, packet_loss, served_data
-from machine import state_file, untrusted
+from machine import boot, state_file, untrusted
 from machine.state_file import StateFile
 from machine.waiting import wait_until
 from tls import pem_files
@@ -142,6 +142,7 @@ class Observer:
             balanced=load_balancer.is_balanced(node),
             repairs=repair_log.update(node),
             role_record=node.peers.role_record(),
+            reboot_request=node.peers.reboot_request(),
         )
 
     # Everyday hooks need none of the following subjects, so each imports its own code.
@@ -376,6 +377,7 @@ def _publish_unit_state(
         hung_restarts=local_state.count_hung_restarts(),
         zone=zone or node.state.me.zone,
         takeover=takeover,
+        boot=Boot(boot.ensure_id(), boot.is_outdated()),
     )
     node.state.me = unit_report.describe_unit(
         node.state.me,

@@ -111,7 +111,9 @@ def test_commands_use_a_new_remote_that_has_backups_but_takes_no_upload(
     unit.configure(works)
     (tmp_path / "other").mkdir()
     other = remote_settings.from_config(str(tmp_path / "other"), "")
-    Catalog(rclone.Remote(other), "here").write_owner(FolderOwner("etcd", "lost", "uuid", "1a2b", "token"))
+    Catalog(rclone.Remote(other), "here").write_owner(
+        FolderOwner("etcd", "lost", "uuid", "1a2b", "token")
+    )
 
     def deny(_) -> None:
         raise RemoteError(error_map.Kind.CREDENTIALS, "access denied")

@@ -21,6 +21,7 @@ from cluster.model.generation import Generation, InitialMember
 from cluster.model.rotation_record import RotationStage
 from cluster.model.view import (
     Ahead,
+    Boot,
     DiskFacts,
     Failure,
     Fault,
@@ -64,6 +65,7 @@ STRATEGIES_BY_TYPE = {
         ReleaseOffer, TOKENS, URLS.map("{}/snapshot.db".format), NUMBERS, st.just("0" * 64)
     ),
     DiskFacts | None: st.none() | st.builds(DiskFacts, NUMBERS, NUMBERS, NUMBERS),
+    Boot: st.builds(Boot, st.just("") | TOKENS, st.booleans()),
     Ahead | None: st.none() | st.builds(Ahead, NUMBERS, st.just("") | TOKENS, NUMBERS, NUMBERS),
     StoredMembers | None: st.none()
     | st.builds(StoredMembers, TOKENS, st.lists(st.tuples(TOKENS, TOKENS)).map(tuple)),
