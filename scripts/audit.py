@@ -47,7 +47,7 @@ def find_vulnerabilities(cache: pathlib.Path, database: str | None) -> list[str]
 
 def compare_rebuild(cache: pathlib.Path) -> list[str]:
     """Build the default release from nothing. Return a message for each file that differs."""
-    minor, architecture = releases.BUNDLED[-1], go_toolchain.host_architecture()
+    minor, architecture = releases.DEFAULT, go_toolchain.host_architecture()
     first = releases.ensure(minor, architecture, cache)
     names = [str(path.relative_to(first)) for path in first.rglob("*") if path.is_file()]
     with tempfile.TemporaryDirectory() as empty:

@@ -25,7 +25,7 @@ def _install_azurite(folder: pathlib.Path) -> None:
 
 def _build_fake_gcs(folder: pathlib.Path) -> None:
     print("Building fake-gcs-server", flush=True)
-    go = releases.toolchain(releases.PINS / releases.BUNDLED[-1], releases.host_cache())
+    go = releases.toolchain(releases.PINS / releases.DEFAULT, releases.host_cache())
     go.run(["install", f"github.com/fsouza/fake-gcs-server@{_GCS_VERSION}"], folder)
     shutil.move(go.cache / "bin" / FAKE_GCS.name, folder)
 

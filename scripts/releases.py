@@ -1,7 +1,7 @@
 """Build etcd from the Go modules that are pinned in requirements/etcd/, one folder per minor.
 
     releases.py                  build every release, and link it as build/etcd-releases/VERSION
-    releases.py bundled          build the charm's releases; link the newest as build/etcd-bundled
+    releases.py bundled          build the charm's releases; link the default as build/etcd-bundled
     releases.py default          the same, but only the release that new clusters run
     releases.py copy DIR ARCH    put the charm's releases into DIR; charmcraft.yaml runs this
     releases.py pin VERSION      pin another release
@@ -37,8 +37,10 @@ from go_toolchain import BuildError, Toolchain
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent
 PINS = ROOT / "requirements" / "etcd"
-BUNDLED = ("3.5", "3.6")
-"""The minor versions in the charm. New clusters run the last; upgrades pass through the others."""
+BUNDLED = ("3.5", "3.6", "3.7")
+"""The minor versions in the charm."""
+DEFAULT = "3.6"
+"""The minor version that new clusters run, as in `cluster.model.versions`."""
 GO = "1.27.5"
 """The release of Go that `pin` chooses. Its minor version also selects Go's TLS defaults."""
 COPY_CACHE = ".cache/etcd-charm"
@@ -112,7 +114,7 @@ def published() -> list[str]:
 
 def _read_from_proxy(name: str, cache: pathlib.Path) -> str:
     """Return a file about etcd's module. Without a proxy, use the pinned toolchain's default."""
-    pins = PINS / BUNDLED[-1]
+    pins = PINS / DEFAULT
     proxies = go_toolchain.find_proxies() or toolchain(pins, cache).run(["env", "GOPROXY"], pins)
     return go_toolchain.download(f"{MODULES['etcd']}/@v/{name}", proxies).decode()
 
@@ -223,7 +225,7 @@ def _link_builds(minors: Sequence[str]) -> None:
             if link.name != pinned(minor):
                 link.unlink()
         _link(f"etcd-releases/{pinned(minor)}", folder)
-        if minor == BUNDLED[-1]:
+        if minor == DEFAULT:
             _link("etcd-bundled", folder)
     if (ROOT / "build/etcd-3.4/etcd").exists():
         _link("etcd-releases/3.4", ROOT / "build/etcd-3.4")
@@ -246,11 +248,11 @@ def main() -> int:
         if options.command == "pin":
             pin(options.version, user_cache())
         elif options.command == "copy":
-            for minor in BUNDLED[-1:] if options.only_default else BUNDLED:
+            for minor in (DEFAULT,) if options.only_default else BUNDLED:
                 built = ensure(minor, options.architecture, user_cache())
                 shutil.copytree(built / _PACKED, options.folder, dirs_exist_ok=True)
         else:
-            minors = {"bundled": BUNDLED, "default": BUNDLED[-1:], None: pinned_minors()}
+            minors = {"bundled": BUNDLED, "default": (DEFAULT,), None: pinned_minors()}
             _link_builds(minors[options.command])
     except BuildError as error:
         print(f"ERROR {error}", file=sys.stderr)

@@ -78,7 +78,7 @@ class RunningClient:
 @functools.cache
 def build() -> pathlib.Path:
     """Compile the client with the modules of the bundled etcd, and return its path."""
-    pins, program = releases.PINS / releases.BUNDLED[-1], ROOT / "build" / "bench-client"
+    pins, program = releases.PINS / releases.DEFAULT, ROOT / "build" / "bench-client"
     source = ROOT / "benchmarks" / "client" / "main.go"
     arguments = ["build", *releases.GO_FLAGS, "-o", str(program), str(source)]
     releases.toolchain(pins, releases.host_cache()).run(arguments, pins)

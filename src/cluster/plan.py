@@ -150,6 +150,7 @@ RULES: tuple[tuple[Rule, set[tuple[bool, bool]], Modes], ...] = (
     (restore.open_to_clients, UNIT, Modes(OWN, paused=RUNS)),
     (restore.end_hold, UNIT, Modes(OWN, PROMOTION, paused=RUNS)),
     (direct_switch.switch_empty_unit, UNIT, Modes(NEW, OWN, STANDBY, PROMOTION, paused=RUNS)),
+    (direct_switch.switch_for_volume, UNIT, Modes(NEW, OWN, paused=RUNS)),
     (restore.prepare, UNIT, Modes(NEW, OWN, PROMOTION, paused=RUNS)),
     (restore.report_unusable_data, UNIT, Modes(OWN, paused=RUNS)),
     (local_member.stop_for_recovery, UNIT, Modes(OWN, paused=WAITS)),

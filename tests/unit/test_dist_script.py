@@ -18,7 +18,8 @@ PUBLISHED = ["3.5.9", "3.5.37", "3.6.9", "3.6.18", "3.7.5"]
 
 
 def test_pinned_default_has_no_known_fault():
-    assert versions.outdated_warning(releases.pinned(releases.BUNDLED[-1])) == ""
+    assert versions.minor_of(releases.DEFAULT) == versions.DEFAULT_MINOR
+    assert not any(versions.outdated_warning(releases.pinned(m)) for m in releases.BUNDLED)
 
 
 @pytest.mark.parametrize(

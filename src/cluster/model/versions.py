@@ -56,6 +56,8 @@ MINORS: Mapping[MinorVersion, Minor] = {
     (3, 7): Minor((3, 7, 5), _RANGE_AND_DEFRAG_BUGS, (3, 7, 5)),
 }  # fmt: skip
 """The minor versions that this charm knows. It gives no warnings about newer ones."""
+DEFAULT_MINOR = (3, 6)
+"""The minor version of new clusters. A later bundled one runs only on request, or for its data."""
 
 
 @functools.lru_cache
@@ -176,6 +178,8 @@ def restore_instructions(
     shortcut = f". Or deploy a new application with etcd {last} and restore the backup there"
     if awaited:
         return f"{awaited}. Then upgrade, unless all units run etcd {dotted(wanted)}{shortcut}"
+    if wanted in MINORS:
+        return f"upgrade etcd to {dotted(wanted)}. The action `upgrade` shows the next step"
     return upgrade_instructions(installed, wanted) + (shortcut if between else "")
 
 

@@ -543,9 +543,11 @@ class Releases(msgspec.Struct, frozen=True):
 
     Attributes:
         active: the release that etcd runs at its next start.
-        offered: the release in the resource, or else the newest bundled release or the package.
+        offered: the release in the resource, or else the package, or else the bundled release
+            for the cluster's data. That is never older than `versions.DEFAULT_MINOR`.
         previous: the release that ran before `active`, while it is retained.
-        data: the cluster version in this unit's data, such as `3.5`. Read only during an upgrade.
+        data: the cluster version in this unit's data, such as `3.5`. Read only during an upgrade,
+            and before the unit's first start.
         size: this unit's database size in bytes. Read only during an upgrade.
         served: this unit is serving a release to other units.
         bundled: the releases that the charm includes, oldest first. Empty if the operator has
@@ -590,6 +592,7 @@ class View(msgspec.Struct, frozen=True, dict=True):
         timers: the wall-clock start time of each running timer; see `Plan.timers`. The caller
             stores them between hooks.
         recover: the unit whose data an operator has chosen with `recover`, or None.
+        downgrade: the operator asks for the route of a downgrade.
         newest_backup: the newest stored data, with `first_revision` set to the highest
             revision that any backup records. None if there is none or the remote was not checked.
         bootstrap_blocker: why an empty cluster must not be bootstrapped, judging by the backups on
@@ -642,6 +645,7 @@ class View(msgspec.Struct, frozen=True, dict=True):
     repairs: tuple[Repair, ...] = ()
     role_record: RoleRecord = msgspec.field(default_factory=RoleRecord)
     order_problem: str = ""
+    downgrade: bool = False
     reboot_request: RebootRequest | None = None
 
     @functools.cached_property

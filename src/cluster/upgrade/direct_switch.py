@@ -32,6 +32,9 @@ def switch_empty_unit(view: View) -> Steps | None:
     if not release_transfer.is_compatible(view, here.offered):
         return None
     common = here.offered in {unit.release for unit in view.units} or _only_backups_remain(view)
+    # An attempt to restore later data must not decide what an empty cluster starts with.
+    unused = view.generation is None and {here.active, here.offered} <= set(here.bundled)
+    common = common or (unused and view.proposal is None)
     free = (
         common
         and release_transfer.is_known_good(view, here.offered)
@@ -40,6 +43,15 @@ def switch_empty_unit(view: View) -> Steps | None:
     if free or not may_join(view, here.active):
         return (steps.Switch(here.offered),)
     return None
+
+
+def switch_for_volume(view: View) -> Steps | None:
+    """Switch a new unit to the release for its attached volume, if its own cannot read that."""
+    here = view.releases
+    if view.disk.token is None or queries.own_unit(view).last_started:
+        return None
+    active, data, offered = map(versions.minor_of, (here.active, here.data, here.offered))
+    return (steps.Switch(here.offered),) if active < data == offered else None
 
 
 def has_startable_data(view: View) -> bool:

@@ -51,21 +51,52 @@ def staged_release(view: View) -> str:
 def route(view: View) -> tuple[str, ...]:
     """Return the releases that the `upgrade` action would run, in order, or () if it has no goal.
 
-    The goal is the staged release. A cluster on the distribution's package that has none gets the
-    newest bundled release. The route passes through the earlier bundled releases, unless the goal
-    is the operator's own release and can be reached directly.
+    The goal is the staged release, or else a bundled one. The route passes through the earlier
+    bundled releases, unless the goal is the operator's own release and can be reached directly.
     """
     units = upgrade_units(view)
     runs = lowest_release(view)
     highest = max((versions.minor_of(unit.release) for unit in units), default=(0, 0))
-    shared = (r for r in view.releases.bundled if all(r in unit.bundled for unit in units))
+    shared = [r for r in view.releases.bundled if all(r in unit.bundled for unit in units)]
     ahead = [r for r in shared if versions.is_later(r, runs) and versions.minor_of(r) >= highest]
     if not (goal := staged_release(view)):
-        idle = view.releases.packaged and units and not any(unit.staged for unit in units)
-        return tuple(ahead) if idle else ()
+        here = view.releases
+        has_resource = not here.packaged and here.offered not in here.bundled
+        if has_resource or not units or any(unit.staged for unit in units):
+            return ()
+        if view.downgrade:
+            back = (r for r in shared if versions.minor_of(r) == versions.DEFAULT_MINOR < highest)
+            return tuple(back)
+        # A minor version after the default takes a request of its own.
+        usual = [r for r in ahead if versions.minor_of(r) <= versions.DEFAULT_MINOR]
+        return tuple(usual or ahead[:1])
     if goal not in ahead and not _step_problem(runs, goal):
         return (goal,)
     return (*(r for r in ahead if versions.minor_of(r) < versions.minor_of(goal)), goal)
+
+
+def is_optional(view: View) -> bool:
+    """Return whether the route leads beyond the default version, although nothing is staged."""
+    goal = (route(view) or ("",))[-1]
+    return versions.minor_of(goal) > versions.DEFAULT_MINOR and not staged_release(view)
+
+
+def check_goal(view: View, asked: str) -> tuple[UpgradeCheck, ...]:
+    """Return a failed check unless the route ends at the version `asked`, such as `3.7`.
+
+    An optional route needs that version. Otherwise a command that was meant for a patch, which has
+    not arrived yet or is already installed, would change the minor version.
+    """
+    if not (releases := route(view)):
+        return ()
+    goal = upgrade_record.version_of(releases[-1])
+    asked = asked.strip().lower().removeprefix("v")
+    if asked in (goal, goal.rpartition(".")[0]) or not (asked or is_optional(view)):
+        return ()
+    start = "the route leads to another version" if asked else "no new etcd release is attached"
+    command = wording.action_command(view, f"upgrade to={goal}")
+    problem = f"{start}. To preview the move to etcd {goal}, run {command}"
+    return (UpgradeCheck("the route leads to the requested version", problem),)
 
 
 def run_checks(view: View) -> tuple[UpgradeCheck, ...]:
@@ -118,7 +149,8 @@ def _describe_next_release(view: View) -> str:
     application = view.application
     attach = "Attach one with `juju attach-resource`"
     select = f"run `juju config {application} etcd-source=bundled`"
-    if here.bundled and (here.packaged or not versions.is_later(here.bundled[-1], here.offered)):
+    hides = here.offered not in here.bundled and not here.packaged
+    if here.bundled and not (hides and versions.is_later(here.bundled[-1], here.offered)):
         return attach
     if here.packaged:
         return f"{attach}. For the charm's own etcd, {select}"

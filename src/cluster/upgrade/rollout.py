@@ -491,6 +491,8 @@ def describe_progress(view: View) -> str:
 def list_advisories(view: View) -> list[Advisory]:
     """Return why the last upgrade failed, or that another release is available."""
     record = current_record(view)
+    if record is not None and record.is_downgrade and record.reason:
+        view = structs.replace(view, downgrade=True)
     route = preflight.route(view)
     if not route:
         return []
@@ -509,6 +511,8 @@ def list_advisories(view: View) -> list[Advisory]:
         ]
     version = upgrade_record.version_of(route[-1])
     if not preflight.staged_release(view):
+        if versions.minor_of(preflight.lowest_release(view)) >= versions.DEFAULT_MINOR:
+            return []  # Staying on it needs no attention.
         command = wording.action_command(view, "upgrade")
         message = f"to move to the charm's etcd {version}, run {command}"
     else:

@@ -25,14 +25,17 @@ from values import juju_run
 @registry.action("upgrade")
 @registry.action("downgrade")
 @registry.action("pre-upgrade-check")
-def _change_release(host: ActionHost, confirm: bool = False) -> dict[str, Any]:
+def _change_release(host: ActionHost, confirm: bool = False, to: str = "") -> dict[str, Any]:
     """Run the pre-upgrade checks or, with `confirm`, start an upgrade or a downgrade."""
     host.require_leader()
     node, view, _ = run.observe(host.charm, host.node)
+    view = structs.replace(view, downgrade=host.action == "downgrade")
     local = upgrade.check_v2_store(node, preflight.route(view))
     if node.settings.extra:
         dropped = upgrade.find_dropped_settings(node, preflight.route(view))
         local.append(preflight.UpgradeCheck("the new release knows all extra-settings", dropped))
+    if to or confirm:
+        local += preflight.check_goal(view, to)
     if not confirm:
         return pre_upgrade_check(view, local).as_results()
     upgrade.begin(node, plan_release_change(view, host.action, local))
@@ -79,7 +82,8 @@ def pre_upgrade_check(view: View, local: Sequence[preflight.UpgradeCheck] = ()) 
     }
     blocked = conflicts.list_obstacles(record.action, view.mode)
     if not blocked and not any(gate.problem for gate in found):
-        results["run"] = juju_run.command(view.application, f"{record.action} confirm=true")
+        action = f"upgrade to={results['to']}" if preflight.is_optional(view) else record.action
+        results["run"] = juju_run.command(view.application, f"{action} confirm=true")
     table = formatting.format_table(("CHECK", "PASSED"), rows)
     return CommandResult("\n".join([table, *notes]), data, results, "gates")
 

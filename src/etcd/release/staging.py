@@ -83,15 +83,33 @@ def bundled() -> tuple[str, ...]:
     return tuple(sorted(found, key=lambda release: versions.parse(release) or ()))
 
 
+def default_bundled() -> str:
+    """Return the bundled release that new clusters run, or "" if the charm includes none."""
+    found = [each for each in bundled() if versions.minor_of(each) <= versions.DEFAULT_MINOR]
+    return found[-1] if found else ""
+
+
+def offered(minor: versions.MinorVersion) -> str:
+    """Return the release for data of a minor version.
+
+    That is the staged release. But if no resource or package has replaced the default, data of a
+    later minor version gets the bundled release of that version.
+    """
+    release = staged()
+    if minor <= versions.DEFAULT_MINOR or release != default_bundled():
+        return release
+    return next((each for each in bundled() if versions.minor_of(each) == minor), release)
+
+
 def bundled_tarball(release: str = "") -> pathlib.Path:
-    """Return the tarball of a bundled release, by default of the newest.
+    """Return the tarball of a bundled release, by default of the one for new clusters.
 
     Raises:
         errors.InstallError: the charm includes no release.
     """
-    if not (found := bundled()):
+    if not (default := default_bundled()):
         raise errors.InstallError(f"The etcd bundled with the charm is missing from {BUNDLED}")
-    return BUNDLED / f"etcd-{release or found[-1]}.tar.gz"
+    return BUNDLED / f"etcd-{release or default}.tar.gz"
 
 
 def ensure_unpacked(release: str) -> None:

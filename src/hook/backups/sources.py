@@ -165,9 +165,10 @@ class RestoreSources:
         )
 
     def _check_readable(self, manifest: Manifest) -> None:
+        minor = versions.minor_of(manifest.storage_version)
         _check_version(
             manifest,
-            service.version(),
+            versions.parse(installed_releases.release_for(self._node, minor)) or service.version(),
             empty=installed_releases.no_unit_has_data(self._node),
             awaited=installed_releases.describe_awaited(self._node),
         )

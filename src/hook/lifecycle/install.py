@@ -1,7 +1,7 @@
 """Installs etcd and the charm's services, and retries an installation that failed.
 
 etcd comes from the resource if one is attached, and otherwise from the cluster's *source*: the
-newest bundled release, or the distribution's package.
+default bundled release, or the distribution's package.
 """
 
 from __future__ import annotations

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 import errors
 from backup.restore import peer_transfer
 from cluster.model import versions
+from cluster.model.mode import Stage
 from cluster.model.view import Releases
 from etcd.datadir import inspection, root
 from etcd.release import staging, stored_members
@@ -20,6 +21,8 @@ from machine import files, systemd
 from relations.peer import relation
 
 if TYPE_CHECKING:
+    import pathlib
+
     from hook.context.unit import Node
 
 RETENTION = 86400.0  # seconds to keep the previous release and its snapshot
@@ -34,14 +37,55 @@ def observe_releases(node: Node) -> Releases:
     in_progress = record is not None and record.phase.in_progress
     may_rise = record is not None and in_progress and (active == record.to or record.goal)
     data = read_cluster_version(node) if may_rise else ""
+    if not data and not node.state.me.last_started:  # An attached volume may have newer data.
+        data = inspection.cluster_version(node.root.etcd_dir)
     size = inspection.database_size(node.root.etcd_dir) if in_progress else 0
     lent = systemd.service_has_cgroup(peer_transfer.RELEASE_UNIT)
     bundled = () if node.settings.etcd_source == relation.PACKAGE else staging.bundled()
-    staged = staging.staged()
+    offered = staging.offered(max(map(versions.minor_of, (data, *_list_needed(node, active)))))
     packaged = staging.follows_package()
     database = node.root.etcd_dir / "member" / "snap" / "db"
     marks = stored_members.marked_removed(database) if versions.minor_of(active) == (3, 5) else ()
-    return Releases(active, staged, staging.previous(), data, size, lent, bundled, packaged, marks)
+    return Releases(
+        active, offered, staging.previous(), data, size, lent, bundled, packaged, marks
+    )
+
+
+def _list_needed(node: Node, active: str) -> tuple[str, ...]:
+    """Return the versions that this unit's release must reach, for the data it has or gets."""
+    if node.root.current.exists():
+        return (active,)
+    if node.mode.stage is Stage.STANDBY:
+        from backup.standby import status  # Only a standby loads this.
+
+        return active, status.FILE.read().etcd_version
+    if (record := node.peers.generation()) is None:
+        return (active,) if node.peers.proposal() else ()
+    others = (unit.release for unit in node.peers.units() if unit.token == record.token)
+    return active, min(others, key=versions.minor_of, default="")
+
+
+def release_for(node: Node, minor: versions.MinorVersion) -> str:
+    """Return the release with which this unit would restore data of a minor version.
+
+    While no unit has data, there is nothing to upgrade, so a bundled release can simply be chosen.
+    """
+    active = staging.active()
+    wanted = staging.offered(minor)
+    free = staging.staged() == staging.default_bundled() != "" and no_unit_has_data(node)
+    return wanted if free and versions.minor_of(wanted) != versions.minor_of(active) else active
+
+
+def switch_for_snapshot(node: Node, path: pathlib.Path) -> None:
+    """Make the result of `release_for` active. A damaged file is left for the caller to report.
+
+    Raises:
+        errors.InstallError: the release is unusable.
+    """
+    from etcd.offline import snapshot  # Only a restore loads this.
+
+    with contextlib.suppress(errors.SnapshotError):
+        staging.switch(release_for(node, snapshot.written_by(path)))
 
 
 def no_unit_has_data(node: Node) -> bool:

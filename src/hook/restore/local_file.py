@@ -38,6 +38,7 @@ def verified_file(
     folder = node.download_dir / "given"
     try:
         copy = _copy_database(node, pathlib.Path(path), folder)
+        installed_releases.switch_for_snapshot(node, copy.path)
         with snapshot.display_name(f"{copy.name} in {path}" if copy.name else path, copy.path):
             file = snapshot_file.verify(
                 copy,

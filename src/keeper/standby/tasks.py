@@ -107,7 +107,9 @@ class StandbyTasks:
         before = self._shortfall
         self._shortfall = shortfall
         wrote = earlier is not None and survey.last_written > earlier.last_written
+        newest = survey.newest_backup()
         self._update(
+            etcd_version=newest.storage_version if newest else "",
             interval=primary.interval,
             backup=point.base.id if point else "",
             revision=point.revision if point else 0,
@@ -171,7 +173,8 @@ class StandbyTasks:
             self._status_file.write(status)
             # Compare only the first word, because the rest can contain a changing number.
             kind = status.problem(time.time()).partition(" ")[0]
-            state = (kind, bool(status.backup), bool(status.proven_at), status.export_outdated)
+            flags = bool(status.backup), bool(status.proven_at), status.export_outdated
+            state = (kind, status.etcd_version, *flags)
             if state != self._reported:
                 self._reported = state
                 self._trigger_hook()

@@ -18,7 +18,7 @@ from support.any_record import replace
 
 pytestmark = pytest.mark.slow
 
-ROUTE = [minors.BUILD / "etcd-releases" / releases.pinned(minor) for minor in releases.BUNDLED]
+ROUTE = [minors.BUILD / "etcd-releases" / releases.pinned(minor) for minor in ("3.5", "3.6")]
 
 
 @pytest.fixture(params=["3.4", "3.5"])

@@ -6,7 +6,7 @@ import pytest
 import release
 import releases as builds
 
-BUNDLED = builds.pinned(builds.BUNDLED[-1])
+BUNDLED = builds.pinned(builds.DEFAULT)
 
 
 def add_machines_with_3_4(juju, count: int) -> list[str]:

@@ -115,7 +115,7 @@ def _add_etcd(charm: zipfile.ZipFile, git: list[str], commit: str) -> None:
         cache.parent.mkdir()
         cache.symlink_to(releases.host_cache())
         # With a Go on its path, the script does not install one.
-        go = releases.toolchain(releases.PINS / releases.BUNDLED[-1], releases.host_cache())
+        go = releases.toolchain(releases.PINS / releases.DEFAULT, releases.host_cache())
         command = ["scripts/releases.py", "copy", "releases", go_toolchain.host_architecture()]
         env = go.environment() | {"HOME": name}
         subprocess.run([sys.executable, *command], cwd=home, env=env, check=True)
@@ -125,7 +125,7 @@ def _add_etcd(charm: zipfile.ZipFile, git: list[str], commit: str) -> None:
 
 def await_bundled_etcd(cluster: Cluster, timeout: float = 600) -> None:
     """Wait until the upgrade to the current charm's default etcd has finished."""
-    wanted = {releases.pinned(releases.BUNDLED[-1])}
+    wanted = {releases.pinned(releases.DEFAULT)}
     eventually(lambda: release.versions(cluster) == wanted, timeout, every=5)
     cluster.wait_healthy(len(cluster.units()), timeout)
 

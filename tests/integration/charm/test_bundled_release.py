@@ -1,11 +1,7 @@
 """The bundled etcd releases: damaged ones, refreshes, and the move from a package."""
 
-import concurrent.futures
-import contextlib
-import itertools
 import pathlib
 import tempfile
-import threading
 import zipfile
 from typing import TYPE_CHECKING
 
@@ -16,18 +12,17 @@ import released_charms
 import releases as builds
 from cluster_under_test import Cluster, eventually
 from etcd_versions import BUNDLED, add_machines_with_3_4
+from kubernetes_load import kubernetes_requests
 from unit_messages import messages
 
 from support import control_plane
-from tls.pem_files import TLSFiles
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable
 
 pytestmark = pytest.mark.slow
 
 PID = "systemctl show etcd --property=MainPID --value"
-CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
 
 
 def with_release(charm: pathlib.Path, target: pathlib.Path, tarball: pathlib.Path) -> pathlib.Path:
@@ -93,42 +88,6 @@ def test_cluster_follows_refreshes_under_other_names(juju_model, etcd_charm, tmp
         assert cluster.failed_hooks() == []
 
 
-@contextlib.contextmanager
-def kubernetes_requests(cluster: Cluster, folder: pathlib.Path) -> Iterator[None]:
-    """Create and read objects through kube-apiserver during the block. No request may fail."""
-    keys = next(cluster.credentials(folder, "kube-apiserver").rglob("ca.crt")).parent
-    tls = TLSFiles(keys / "ca.crt", keys / "client.crt", keys / "client.key")
-    stop, created, failed = threading.Event(), [], []
-
-    def send(plane: control_plane.ControlPlane) -> None:
-        for name in map("map-{}".format, itertools.count()):
-            try:
-                plane.request("POST", CONFIG_MAPS, {"metadata": {"name": name}})
-                created.append(name)
-                plane.request("GET", f"{CONFIG_MAPS}/{name}")
-            except AssertionError as error:
-                failed.append(str(error))
-            if stop.wait(0.5):
-                return
-
-    with (
-        control_plane.running(
-            folder / "k8s", cluster.endpoints(), tls, controllers=False
-        ) as plane,
-        concurrent.futures.ThreadPoolExecutor(1) as pool,
-    ):
-        sender = pool.submit(send, plane)
-        try:
-            yield
-        finally:
-            stop.set()
-        sender.result()
-        print(f"kube-apiserver created {len(created)} objects; {len(failed)} requests failed")
-        assert created and failed == []
-        listed = plane.request("GET", CONFIG_MAPS)["items"]
-        assert {item["metadata"]["name"] for item in listed} >= set(created)
-
-
 def test_refresh_installs_the_patch_without_a_failed_request(juju_model, etcd_charm, tmp_path):
     control_plane.install()
     with juju_model() as juju:
@@ -159,7 +118,7 @@ def test_one_action_moves_from_the_package(juju_model, etcd_charm, tmp_path, pac
             released_charms.refresh(cluster, etcd_charm)
             cluster.says(cluster.leader(), "`juju run etcd/leader upgrade`")
             route = cluster.run("upgrade").results["route"]
-            assert route == ", ".join([old, *map(builds.pinned, builds.BUNDLED)])
+            assert route == ", ".join([old, builds.pinned("3.5"), BUNDLED])
             assert cluster.everywhere(PID) == pids
 
             cluster.run("upgrade", confirm=True)

@@ -38,7 +38,7 @@ def test_health_reports_a_healthy_cluster(cluster: Cluster):
     assert (results["healthy"], results["reason"]) == ("true", "healthy")
     assert json.loads(cluster.shell("etcd/0", "etcd-admin health -o json"))["reason"] == "healthy"
     application = cluster.juju.status().apps["etcd"]
-    version, warning = releases.pinned(releases.BUNDLED[-1]), ""
+    version, warning = releases.pinned(releases.DEFAULT), ""
     if FROM_PACKAGE:
         version = cluster.shell("etcd/0", "/usr/bin/etcd --version").split()[2]
         warning = versions.outdated_warning(version)

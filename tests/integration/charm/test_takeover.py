@@ -12,7 +12,7 @@ import pytest
 import release
 from cluster_under_test import Cluster, eventually
 from plain_etcd import KUBEADM_FIELDS, PlainEtcd
-from unit_messages import SERVING, all_say
+from unit_messages import SERVING, all_say, messages
 
 import errors
 from etcd.client.api import Client
@@ -127,6 +127,20 @@ def test_kubeadm_cluster_on_3_4_is_taken_over(juju_model, etcd_charm, tmp_path):
             finish(cluster)
         assert len(cluster.hashes()) == 1
         assert cluster.failed_hooks() == []
+
+
+def test_cluster_on_3_7_is_taken_over_without_a_resource(juju_model, etcd_charm, tmp_path):
+    with juju_model() as juju:
+        old = PlainEtcd.start(juju, tmp_path, "3.7", 1)
+        old.etcdctl("put written before")
+        old.deploy_charm(etcd_charm, 2, old.secret(KUBEADM_FIELDS))
+        cluster = Cluster(juju)
+        all_say(cluster, "Ready to take over")
+        start(cluster)
+        finish(cluster)
+        assert release.versions(cluster) == {release.version_of(old.programs)}
+        assert cluster.get("written") == "before"
+        assert not any("available" in each for each in messages(cluster))
 
 
 def test_cluster_with_authentication_is_taken_over_without_its_ca_key(

@@ -34,9 +34,15 @@ def change_version(
 ) -> None:
     """Upgrade or downgrade all units to these binaries, as the pre-upgrade check suggests."""
     before = releases.versions(cluster)
-    wanted = stage(cluster, programs, folder)
+    wanted = releases.version_of(programs)
+    if verb == "downgrade" and programs.resolve() == releases.BUNDLED.resolve():
+        # The charm's own default release counts as no resource, so the status announces nothing.
+        releases.attach(cluster, releases.packed(folder / "etcd.tar.gz", programs))
+        eventually(lambda: "run" in cluster.run(verb).results, 300, every=5)
+    else:
+        stage(cluster, programs, folder)
+        assert cluster.run("pre-upgrade-check").results["run"].endswith(f" {verb} confirm=true")
     assert releases.versions(cluster) == before
-    assert cluster.run("pre-upgrade-check").results["run"].endswith(f" {verb} confirm=true")
     cluster.run(verb, confirm=True)
 
     def done() -> bool:

@@ -68,9 +68,9 @@ def test_instructions_list_releases_in_order():
 def test_restore_into_empty_cluster_needs_no_upgrade_path():
     direct = "attach etcd 3.7.5 or later as the etcd resource"
     assert versions.restore_instructions((3, 5, 16), (3, 7), empty=True) == direct
-    assert versions.restore_instructions((3, 6, 18), (3, 7), empty=False) == direct
-    told = versions.restore_instructions((3, 5, 16), (3, 7), empty=False)
-    assert told.startswith(versions.upgrade_instructions((3, 5, 16), (3, 7)))
+    assert "attach" not in versions.restore_instructions((3, 6, 18), (3, 7), empty=False)
+    told = versions.restore_instructions((3, 5, 16), (3, 8), empty=False)
+    assert told.startswith(versions.upgrade_instructions((3, 5, 16), (3, 8)))
     assert "new application" in told
 
 

@@ -7,7 +7,9 @@ from cluster.model.view import Policy, Releases, View
 from unit.cluster import views
 
 V34, EARLY, V35, V36, V37 = "3.4.30-p", "3.5.16-p", "3.5.37-b", "3.6.18-b", "3.7.5-r"
-BUNDLED = (V35, V36)
+LATEST = "3.7.5-b"
+USUAL = (V35, V36)
+BUNDLED = (*USUAL, LATEST)
 
 
 def cluster(runs: str, offered: str = "", policy: str = "patch") -> View:

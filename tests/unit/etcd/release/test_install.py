@@ -342,6 +342,19 @@ def test_only_the_bundled_release_in_use_is_unpacked(machine, bundled):
     assert service.version() == (3, 5, 35)
 
 
+def test_later_minor_version_is_offered_only_for_its_own_data(machine, bundled):
+    for name in release_tarball.PROGRAMS:
+        (machine / name).write_bytes(programs.program("3.7.5"))
+    releases.write_tarball(machine, "3.7.5", staging.BUNDLED)
+    install.install_etcd(staging.bundled_tarball())
+    assert service.version() == (3, 6, 16)
+    offered = [staging.offered((3, minor)).partition("-")[0] for minor in (5, 6, 7, 8)]
+    assert offered == ["3.6.16", "3.6.16", "3.7.5", "3.6.16"]
+    package(machine, "3.4.30")
+    install.install_etcd()
+    assert staging.offered((3, 7)).startswith("3.4.30")
+
+
 def test_damaged_bundled_release_changes_nothing(machine, bundled):
     install.install_etcd(staging.bundled_tarball(bundled[0]))
     before, tarball = found(machine), staging.bundled_tarball()

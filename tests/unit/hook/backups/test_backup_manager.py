@@ -62,7 +62,7 @@ def test_backup_from_mixed_cluster_is_accepted():
     ],
 )
 def test_backup_from_newer_etcd_is_rejected(manifest, installed):
-    with pytest.raises(errors.BackupError, match="attach etcd"):
+    with pytest.raises(errors.BackupError, match="upgrade etcd"):
         sources._check_version(manifest, installed)
 
 
@@ -74,9 +74,9 @@ def test_empty_cluster_can_skip_versions(tmp_path, monkeypatch, token):
     monkeypatch.setattr(Backups, "refusal", "")
     monkeypatch.setattr(sources.service, "version", lambda: (3, 5, 34))
     node = fake_unit.create(tmp_path, fake_unit.Peers(published=Unit("etcd/0", token=token)))
-    with pytest.raises(errors.BackupError, match="attach etcd 3") as refused:
+    with pytest.raises(errors.BackupError, match="from etcd 3") as refused:
         RestoreSources(Backups(node, selection.OFF, "here")).select("latest")
-    assert ("3.6" in str(refused.value)) is (token is not None)
+    assert ("attach etcd 3.7" in str(refused.value)) is (token is None)
 
 
 def test_recovery_leaves_out_what_a_unit_found_damaged(tmp_path, monkeypatch):
