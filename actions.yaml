@@ -596,23 +596,27 @@ defrag:
   additionalProperties: false
 
 upgrade:
-  description: Upgrade all units to the staged etcd release.
+  description: Upgrade all units to the next etcd release.
   x-help: |
     Upgrade all units to the staged etcd release, through the bundled releases in between. Leader
     only. If none is staged, a cluster on the distribution's package by default moves to the bundled
-    release. The preview prints the route and runs the checks.
+    3.6, and one on 3.6 can move to 3.7. The preview prints the route and runs the checks.
   params:
     confirm:
       type: boolean
       default: false
       description: Start the upgrade.
+    to:
+      type: [string, number]
+      description: |
+        The version at which the route must end, such as 3.7. The move to the bundled 3.7 needs it.
   additionalProperties: false
 
 downgrade:
   description: Downgrade all units to etcd's previous minor version.
   x-help: |
     Downgrade all units from etcd 3.7 to 3.6, or from 3.6 to 3.5, with the steps of upgrade. Leader
-    only. First attach the older release as the etcd resource.
+    only. First attach the older release as the etcd resource, unless you leave the bundled 3.7.
   params:
     confirm:
       type: boolean

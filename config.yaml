@@ -309,7 +309,7 @@ options:
     description: |
       Which staged etcd releases are installed automatically: "patch" (within the running minor
       version), "minor" (also the next minor version) or "none". Other releases wait for the upgrade
-      action.
+      action, and so does the move to the bundled 3.7.
   paused:
     type: boolean
     default: false

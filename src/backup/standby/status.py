@@ -34,6 +34,7 @@ class StandbyStatus(msgspec.Struct, frozen=True):
         proof_error: why the last proof failed, or "".
         export_outdated: see `Primary.needs_export`.
         key_warning: see `Primary.key_warning`.
+        etcd_version: the oldest that can read the primary's newest backup, or "".
     """
 
     interval: float = 0.0
@@ -48,6 +49,7 @@ class StandbyStatus(msgspec.Struct, frozen=True):
     proof_error: str = ""
     export_outdated: bool = False
     key_warning: str = ""
+    etcd_version: str = ""
 
     def to_json(self) -> str:
         """Return the content of the status file."""

@@ -242,7 +242,8 @@ def _suggest_command(found: Health, reason: str, unit: str) -> str:
 def describe_upgrade(version: str, application: str) -> str:
     """Return how to upgrade to a supported release that this machine already has, or ""."""
     packaged = staging.follows_package()
-    release = staging.bundled()[-1] if packaged and staging.bundled() else staging.staged()
+    offered = staging.offered(versions.minor_of(version))
+    release = (packaged and staging.default_bundled()) or offered
     target = upgrade_record.version_of(release)
     if not versions.is_later(target, version) or versions.outdated_warning(target):
         return ""
