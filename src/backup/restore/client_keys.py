@@ -12,8 +12,9 @@ from etcd.storage import bbolt
 
 if TYPE_CHECKING:
     import pathlib
-    from collections.abc import Callable, Collection, Sequence
+    from collections.abc import Callable, Collection, Iterator, Sequence
 
+    from backup.catalog.manifest import Manifest
     from backup.pitr.recovery_points import RebuildPlan
 
 _MAX_CHARM_KEYS = 100  # far more than the charm's elections and locks use
@@ -30,17 +31,23 @@ def in_plan(
     deleted = set[bytes]()
     for path in reversed(paths):
         changes = (each for record in segment.read(path) for each in record.changes)
-        last = {c.key: c.deleted for c in changes if c.revision <= plan.revision}
-        deleted.update(key for key, is_deleted in last.items() if is_deleted)
-        if any(_counts(key, deleted) for key in last):
+        last_changes = {each.key: each for each in changes if each.revision <= plan.revision}
+        deleted.update(key for key, change in last_changes.items() if change.deleted)
+        if any(_is_client_key(key) for key in last_changes.keys() - deleted):
             return True
-    base = plan.base
-    if plan.revision >= base.revision:
-        write = base.last_write
-        put = write and write.digest and _counts(bytes.fromhex(write.key), deleted)
-        if put or base.keys > len(deleted) + _MAX_CHARM_KEYS:
-            return True
+    if plan.revision >= plan.base.revision and _manifest_shows_key(plan.base, deleted):
+        return True
     return in_file(fetch_base(), plan.revision, deleted)
+
+
+def _manifest_shows_key(base: Manifest, deleted: Collection[bytes]) -> bool:
+    """Return whether a manifest proves that its backup has a client's key outside `deleted`."""
+    if base.keys > len(deleted) + _MAX_CHARM_KEYS:
+        return True
+    if base.last_write is None or not base.last_write.digest:  # A delete has no digest.
+        return False
+    key = bytes.fromhex(base.last_write.key)
+    return _is_client_key(key) and key not in deleted
 
 
 def in_file(path: pathlib.Path, until: float = math.inf, deleted: Collection[bytes] = ()) -> bool:
@@ -51,31 +58,38 @@ def in_file(path: pathlib.Path, until: float = math.inf, deleted: Collection[byt
     """
     try:
         with bbolt.File(path) as file:
-            bucket = file.bucket(b"key")
-            # Rows are named by their revision. The name of a deletion has a suffix.
-            name, row = file.last(bucket) or (b"", b"")
-            is_put = len(name) == replay.ROW_KEY.size and _revision(name) <= until
-            if is_put and _counts(events.key_of(row), deleted):
-                return True
-            deleted_at = {
-                events.key_of(row): name
-                for name, row in file.items(bucket)
-                if len(name) > replay.ROW_KEY.size and _revision(name) <= until
-            }
-            return any(
-                name > deleted_at.get(key := events.key_of(row), b"") and _counts(key, deleted)
-                for name, row in file.items(bucket)
-                if _revision(name) <= until
-            )
+            present = _iter_present_keys(file, until)
+            return any(_is_client_key(key) and key not in deleted for key in present)
     except ValueError as error:
         raise errors.SnapshotError(
             f"The snapshot is damaged: {error}. Nothing was changed"
         ) from error
 
 
+def _iter_present_keys(file: bbolt.File, until: float) -> Iterator[bytes]:
+    """Yield the keys that exist at a revision. A key may be repeated.
+
+    The database has a row for each write, named by its revision. A delete's name has a suffix.
+    """
+    bucket = file.bucket(b"key")
+    # The last row usually answers the caller's question, without a scan of the whole file.
+    name, row = file.last(bucket) or (b"", b"")
+    if len(name) == replay.ROW_KEY.size and _revision(name) <= until:
+        yield events.key_of(row)
+    last_deletes = {
+        events.key_of(row): name
+        for name, row in file.items(bucket)
+        if len(name) > replay.ROW_KEY.size and _revision(name) <= until
+    }
+    for name, row in file.items(bucket):
+        key = events.key_of(row)
+        if _revision(name) <= until and name > last_deletes.get(key, b""):
+            yield key
+
+
 def _revision(row_name: bytes) -> int:
     return int.from_bytes(row_name[:8], "big")
 
 
-def _counts(key: bytes, deleted: Collection[bytes]) -> bool:
-    return key not in deleted and not key.startswith(CHARM_PREFIX.encode())
+def _is_client_key(key: bytes) -> bool:
+    return not key.startswith(CHARM_PREFIX.encode())

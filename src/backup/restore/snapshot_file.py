@@ -52,12 +52,14 @@ class Copy(msgspec.Struct, frozen=True):
             file, an archive or a folder, or had extra bytes.
         archived: the input was an archive or a folder.
         name: the database's name in that archive or folder.
+        last_delta: the last revision of any Gardener delta snapshots in it, or 0.
     """
 
     path: pathlib.Path
     unpacked: bool = False
     archived: bool = False
     name: str = ""
+    last_delta: int = 0
 
 
 class VerifiedFile(msgspec.Struct, frozen=True):
@@ -67,9 +69,9 @@ class VerifiedFile(msgspec.Struct, frozen=True):
         fingerprint: a value that is the same each time that this input is read. `info.sha256` is
             not, if a temporary etcd has applied a write-ahead log.
         note: what the write-ahead log added or what was ignored, for the operator, or "".
-        warning: which writes are lost because that log is incomplete, or "".
-        lacks_entries: the log shows entries that cannot be applied. A torn end or a missing log
-            does not show that.
+        warning: which writes are lost through an incomplete log or unapplied deltas, or "".
+        lacks_entries: the log or the deltas have entries that cannot be applied. A torn end or a
+            missing log does not show that.
     """
 
     copy: Copy
@@ -102,6 +104,13 @@ def verify(
         awaited=awaited,
     )
     logs = files.list_directory(folder, ".wal")
+    if copy.last_delta > info.revision and not logs:
+        warning = (
+            f"WARNING: revisions {info.revision + 1} to {copy.last_delta} are left out, because "
+            "the charm cannot apply Gardener's delta snapshots (Incr-*). To keep them, merge them "
+            "into a full snapshot with `etcdbrctl compact`, and restore that"
+        )
+        return VerifiedFile(copy, info, info.sha256, warning=warning, lacks_entries=True)
     if extra and not logs:
         note = f"{extra} extra bytes after the snapshot's hash are ignored"
         return VerifiedFile(structs.replace(copy, unpacked=True), info, info.sha256, note)
@@ -261,7 +270,9 @@ def _unpack(path: pathlib.Path, directory: pathlib.Path, max_size: int) -> Copy:
             files.chown_tree(unpacker.LOGS, "root", descriptor)
             os.rename(unpacker.LOGS, directory / unpacker.LOGS, src_dir_fd=descriptor)
     name = untrusted.printable(str(result["name"]), 200)
-    return Copy(target, unpacked=True, archived=bool(result["archived"]), name=name)
+    last_delta = max(inputs.last_delta, int(result["last_delta"]))
+    archived = bool(result["archived"])
+    return Copy(target, unpacked=True, archived=archived, name=name, last_delta=last_delta)
 
 
 def _error_of(result: dict[str, Any], limits: unpacker.UnpackLimits) -> UnpackError:
@@ -321,6 +332,7 @@ class _Inputs:
     Attributes:
         files: the name and the file descriptor of each open file. The name is "" if the input is a
             single file.
+        last_delta: see `Copy`. A folder's delta snapshots are not opened.
     """
 
     def __init__(self, path: pathlib.Path, stack: contextlib.ExitStack) -> None:
@@ -328,6 +340,7 @@ class _Inputs:
         self._stack = stack
         self._entries = 0
         self.files: list[tuple[str, int]] = []
+        self.last_delta = 0
         self._candidates: list[str] = []
         if path.is_dir():
             with files.open_directory(path.resolve()) as descriptor:
@@ -346,6 +359,8 @@ class _Inputs:
             if stat.S_ISDIR(mode):
                 with files.open_directory(name, folder) as inner:
                     self._walk(inner, f"{prefix}{name}/", depth + 1)
+            elif revision := unpacker.delta_revision(name):
+                self.last_delta = max(self.last_delta, revision)
             elif stat.S_ISREG(mode):
                 with files.open_file(name, folder) as descriptor:
                     known = unpacker.detect_format(os.pread(descriptor, unpacker.HEAD_BYTES, 0))

@@ -73,6 +73,8 @@ _ZSTD_EXIT = 30.0  # seconds
 _LOG_FILE = re.compile(r"(.*/)?(?:wal/[0-9a-f-]{33}\.wal|snap/[0-9a-f]{16}\.snap\.db)", re.DOTALL)
 # What an interrupted defragmentation or download leaves behind.
 _LEFTOVER = re.compile(r"(.*/)?snap/(?:db\.)?tmp[.0-9]*", re.DOTALL)
+# A delta snapshot of Gardener's etcd-backup-restore: its first and last revision, and its time.
+_DELTA = re.compile(r"(?:.*/)?Incr-[0-9]+-([0-9]{1,19})-[0-9]+(?:\.\w+)*", re.DOTALL)
 
 # The first match wins, so keep these sorted by offset. A compressor copies data that it cannot
 # shrink, so a compressed file may also match the signature of its content.
@@ -143,10 +145,12 @@ class ExtractedDatabase(msgspec.Struct, frozen=True):
     Attributes:
         name: its name in the archive or folder, "" if the input was only compressed.
         archived: it was in an archive or a folder.
+        last_delta: the highest `delta_revision` among the files beside it.
     """
 
     name: str
     archived: bool
+    last_delta: int = 0
 
 
 def detect_format(head: bytes) -> str:
@@ -157,6 +161,11 @@ def detect_format(head: bytes) -> str:
 def is_wal(name: str) -> bool:
     """Return whether a file name is that of etcd's write-ahead log."""
     return name.endswith(".wal")
+
+
+def delta_revision(name: str) -> int:
+    """Return the last revision of a Gardener delta snapshot, or 0 for any other file name."""
+    return int(match[1]) if (match := _DELTA.fullmatch(name)) else 0
 
 
 def list_names(names: Sequence[str]) -> str:
@@ -273,6 +282,7 @@ class _Search:
         self._explanation = ""  # for the first of those files that `wrong_file` recognises
         self._skipped_links = False
         self._has_wal = False
+        self._last_delta = 0
         self._logs: dict[str, pathlib.Path] = {}  # extracted logs, by member folder in the input
         self.databases: list[str] = []
 
@@ -310,7 +320,7 @@ class _Search:
             else:
                 shutil.rmtree(folder)
         return ExtractedDatabase(
-            untrusted.printable(self.databases[0][-200:], 200), self._archived
+            untrusted.printable(self.databases[0][-200:], 200), self._archived, self._last_delta
         )
 
     def _scan(self, source: IO[bytes], name: str, depth: int) -> None:
@@ -321,6 +331,7 @@ class _Search:
         with self._reading(name):
             kind = detect_format(reader.peek())
             self._has_wal |= is_wal(name)
+            self._last_delta = max(self._last_delta, delta_revision(name))
             if log := _LOG_FILE.fullmatch(name):
                 self._take_log(reader, log[1] or "", name, depth)
             elif not kind or _LEFTOVER.fullmatch(name):

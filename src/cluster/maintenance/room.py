@@ -108,18 +108,24 @@ class Room(msgspec.Struct, frozen=True):
     def choose_history_to_keep(self, baseline: int, history: int) -> int | None:
         """Return how much of the newest history a clean-up leaves, or None if too little would go.
 
-        However large the current values are, some history stays for watchers that lag behind. If
-        the limit has fallen below the data, perhaps only briefly, only enough goes to make room
-        for further writes. `baseline` is as for `is_threatened_by_growth`.
+        `history` is the bytes of `in_use` that hold old values, and `baseline` is as for
+        `is_threatened_by_growth`. However large the current values are, some history stays for
+        watchers that lag behind. If the limit has fallen below the data, perhaps only briefly,
+        only enough goes to make room for further writes.
         """
         capacity = min(self.quota, self.memory_limit)
         live = self.in_use - history
-        keep = max(int(_KEPT * capacity) - live, (capacity - live) // 4, capacity // 32)
-        if self.is_limited_by_disk:
+        up_to_target = int(_KEPT * capacity) - live
+        quarter_of_the_rest = (capacity - live) // 4
+        for_watchers = capacity // 32
+        keep = max(up_to_target, quarter_of_the_rest, for_watchers)
+        if self.is_limited_by_disk:  # History may take only a part of the free space.
             keep = min(keep, (self.free + self.staged) // 4, self.free // 2)
         if baseline > self.limit:
-            keep = max(keep, history - _DISCARD_FACTOR * (self.in_use - baseline))
-        return keep if history - keep >= min(WAL_FILE, capacity // 32) else None
+            most_to_discard = _DISCARD_FACTOR * (self.in_use - baseline)
+            keep = max(keep, history - most_to_discard)
+        worth_a_compaction = min(WAL_FILE, capacity // 32)
+        return keep if history - keep >= worth_a_compaction else None
 
     def is_running_out(self, due_from: int) -> bool:
         """Return whether writes will stop unless history goes that is not archived.

@@ -17,6 +17,7 @@ from commands.framework import action_base, parameters, registry
 from commands.framework.action_base import ActionError, ActionHost, CharmInterface
 from commands.recovery import restore_params, restore_source
 from commands.recovery.restore_source import RestoreSource
+from etcd.offline import snapshot
 from hook.access import record, restores
 from hook.backups.sources import RestoreSources
 from hook.context.unit import Node
@@ -145,10 +146,11 @@ def _apply_authentication(node: Node, source: RestoreSource) -> RestoreSource:
     kept = restores.has_authentication(detail) and not restores.has_authentication(before)
     notes = (*source.notes, _AUTH_KEPT) if kept else source.notes
     stored = record.read_record(node.peers)
+    has_unknown_users = restores.has_authentication(detail) and not stored.managed_since
     if stored.passwords:
         notes += (f"{_LOGIN_ADVICE}: {', '.join(sorted(stored.passwords))}",)
-    elif restores.has_authentication(detail) and not stored.managed_since:
-        notes += (_LOGIN_ADVICE,)  # The charm does not know the users.
+    elif has_unknown_users and snapshot.NO_PASSWORDS not in detail.extra_state.split(","):
+        notes += (_LOGIN_ADVICE,)
     return structs.replace(source, detail=detail, notes=notes)
 
 

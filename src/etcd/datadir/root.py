@@ -243,11 +243,15 @@ class DataRoot:
         another user here. `sudo etcdutl defrag` leaves a database that belongs to root.
         """
         self.reclaim_ownership()
-        uid = files.owner_ids(self.owner)[0]
-        if uid == -1 or not ownership.has_other_owner(self.etcd_dir, uid):
+        if not self.needs_chown():
             return False
         ownership.grant_to_etcd(self.current, self.owner)
         return True
+
+    def needs_chown(self) -> bool:
+        """Return whether anything in `current/etcd` belongs to another user than etcd."""
+        uid = files.owner_ids(self.owner)[0]
+        return uid != -1 and ownership.has_other_owner(self.etcd_dir, uid)
 
     def is_unchecked_copy(self) -> bool:
         """Return whether the data came from the raft leader, and has not been compared since."""

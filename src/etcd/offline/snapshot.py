@@ -21,12 +21,16 @@ import errors
 import progress
 from cluster.analysis import queries
 from cluster.model import versions
+from etcd import protowire
 from etcd.server import service, temporary
 from etcd.storage import bbolt, bbolt_writer, snapshot_hash
 from etcd.storage.bbolt import FormatError
 from machine import files, processes, untrusted
 from machine.untrusted import InputError
 
+NO_PASSWORDS = "no-passwords"
+"""The word of `read_extra_state` for data whose users all log in with a certificate."""
+_PASSWORD = 2  # field of authpb.User
 _CHUNK = 1024 * 1024
 SLOW_DISK = queries.DISK_READ_RATE  # the disk speed that timeouts assume, in bytes per second
 _INCOMPLETE_DATABASE = (
@@ -60,11 +64,14 @@ class SnapshotInfo(msgspec.Struct, frozen=True):
 def read_extra_state(file: bbolt.File) -> str:
     """Return the state other than keys that a restore of this snapshot would bring back.
 
-    The result is `authentication` if that is enabled, `alarms` if any are active, both words
-    joined by a comma, or "" if neither applies.
+    The result joins these words with commas, where they apply: `authentication` if that is
+    enabled, `no-passwords` if no user then has a password, and `alarms` if any are active.
     """
+    enabled = file.get(file.bucket(b"auth"), b"authEnabled") == b"\x01"
+    users = (row for _, row in file.items(file.bucket(b"authUsers")))
     words = {
-        "authentication": file.get(file.bucket(b"auth"), b"authEnabled") == b"\x01",
+        "authentication": enabled,
+        NO_PASSWORDS: enabled and not any(protowire.get_bytes(row, _PASSWORD) for row in users),
         "alarms": file.last(file.bucket(b"alarm")) is not None,
     }
     return ",".join(word for word, present in words.items() if present)

@@ -128,7 +128,8 @@ _REMOVED = "the member has been permanently removed from the cluster"
 _HASH_MISMATCH = re.compile(r"data inconsistency|checkInitialHashKV failed")
 _LOST_ENTRIES = re.compile(r"tocommit\(\d+\) is out of range \[lastIndex\((\d{1,20})\)\]")
 _LISTEN_ADDRESS = re.compile(r"listen tcp\d? ([\w.:\[\]]{1,60}): ")
-_GO_CRASH = ("panic: ", "fatal error: ", "unexpected fault address", "[signal ")
+_GO_PANIC = "panic: "
+_GO_CRASH = (_GO_PANIC, "fatal error: ", "unexpected fault address", "[signal ")
 _BOOTSTRAP_FRAME = "go.etcd.io/etcd/server/v3/etcdserver.bootstrap("
 _OOM_KILL = re.compile(r"etcd\.service: .*(oom-kill|killed by the OOM killer)")
 _ATTEMPT_TIMEOUT = 10.0  # seconds to wait for a start that is in progress
@@ -154,6 +155,8 @@ def parse_failure(lines: Sequence[str]) -> ExitReason | None:
         text = _fatal_message(line)
         if not text:
             continue
+        if text.startswith(_GO_PANIC):
+            text += _logged_cause(text.removeprefix(_GO_PANIC), lines)
         if text.startswith("failed to repair WAL"):
             text += _repair_errors(lines)
         for pattern, kind, message in _REASONS:
@@ -163,6 +166,18 @@ def parse_failure(lines: Sequence[str]) -> ExitReason | None:
     if fallback.startswith("[signal SIGSEGV") and _crashed_in_bootstrap(lines):
         return ExitReason(FailureKind.BAD_WAL, _WAL_DAMAGED)
     return _unclassified(fallback) if fallback else None
+
+
+def _logged_cause(panic: str, lines: Sequence[str]) -> str:
+    """Return the error of the log entry that caused a Go panic, as `: ERROR`, or "".
+
+    Go's crash report repeats only the entry's message. For example, `failed to open database`
+    alone would suggest damage, although the error may be `permission denied`.
+    """
+    entries = (_parse_entry(line) for line in reversed(lines))
+    logged = (each for each in entries if (each.get("level"), each.get("msg")) == ("panic", panic))
+    error = next((each.get("error") for each in logged), "")
+    return f": {error}" if error else ""
 
 
 def _repair_errors(lines: Sequence[str]) -> str:

@@ -145,28 +145,41 @@ def _of_issued(
     Several clients may share a name. So a later certificate with that name replaces only one, and
     only if it was issued during the announcement, or late in the life of a short-lived one.
     """
-    unused = sorted(issued, key=lambda each: each.issued_at)
+    successors = sorted(issued, key=lambda each: each.issued_at)
     for each in sorted(issued, key=lambda each: each.expires_at):
-        reissue = juju_run.quoted(
-            node.application, f"generate-client-certificates {_parameters(each, metrics)}"
-        )
-        revoke = juju_run.quoted(
-            node.application, f"revoke-client-certificate --string-args serial={each.serial}"
-        )
-        subject = f"the client certificate {each.name} (serial {each.serial[:8]})"
-        remedy = f"Replace it with {reissue}. If it is unused, run {revoke}"
-        found = Deadline(each.expires_at, subject, remedy)
-        late = found.at - found.notice
-        lifetime = each.expires_at - each.issued_at
-        if lifetime <= found.notice:
-            found = deadline.if_not_renewed(each.issued_at, each.expires_at, subject, remedy)
-            late = found.at - lifetime * renewal.FRACTION
-        for other in unused:
-            if other.name == each.name and other.issued_at >= late and other.expires_at > found.at:
-                unused.remove(other)
-                break
+        due, replaceable_from = _find_deadline(node.application, each, metrics)
+        replacements = [
+            other
+            for other in successors
+            if other.name == each.name
+            and other.issued_at >= replaceable_from
+            and other.expires_at > due.at
+        ]
+        if replacements:
+            successors.remove(replacements[0])
         else:
-            yield each, found
+            yield each, due
+
+
+def _find_deadline(
+    application: str, issued: IssuedCertificate, metrics: bool
+) -> tuple[Deadline, float]:
+    """Return a certificate's deadline, and the Unix time from which a new one replaces it."""
+    reissue = juju_run.quoted(
+        application, f"generate-client-certificates {_parameters(issued, metrics)}"
+    )
+    revoke = juju_run.quoted(
+        application, f"revoke-client-certificate --string-args serial={issued.serial}"
+    )
+    subject = f"the client certificate {issued.name} (serial {issued.serial[:8]})"
+    remedy = f"Replace it with {reissue}. If it is unused, run {revoke}"
+    usual = Deadline(issued.expires_at, subject, remedy)
+    lifetime = issued.expires_at - issued.issued_at
+    if lifetime > usual.notice:
+        return usual, usual.at - usual.notice
+    # The usual notice would announce a short-lived certificate for all of its life.
+    short = deadline.if_not_renewed(issued.issued_at, issued.expires_at, subject, remedy)
+    return short, short.at - lifetime * renewal.FRACTION
 
 
 def _parameters(issued: IssuedCertificate, metrics: bool) -> str:

@@ -104,7 +104,10 @@ class Observer:
         etcd = clock_skew.add_findings(node.certificates, etcd)
         failure = _diagnose_failure(node, etcd) if etcd.service is Service.FAILED else None
         if failure is not None and not failure.blames_data:
-            etcd = structs.replace(etcd, failure=failure.message)
+            # A start corrects the files' owner. It is then no retry, which would end the hook and
+            # leave the failure in the status.
+            state = Service.STOPPED if node.root.needs_chown() else etcd.service
+            etcd = structs.replace(etcd, service=state, failure=failure.message)
         disk = _observe_disk(node, etcd, failure)
         releases = observe_releases(node)
         report = self._report_takeover(etcd, disk, releases)

@@ -2,6 +2,7 @@
 
 import base64
 import contextlib
+import gzip
 import json
 import os
 import pathlib
@@ -120,6 +121,37 @@ def test_restore_takes_no_more_space_than_it_asks_for(
         patch.setattr(os, "unlink", count_and_unlink)
         restored(cluster, node, path)
     assert 1 <= max(copies) <= room.restore_space(size) / size
+
+
+@pytest.mark.parametrize(("form", "later"), [("folder", 0), ("folder", 150), ("tar", 2)])
+def test_gardener_deltas_after_the_snapshot_stop_the_restore(node, tmp_path, form, later):
+    last = KEYS + 1 + later
+    content = {f"Incr-{n:08}-{n:08}-1797620400.gz": gzip.compress(b"[]") for n in range(last + 1)}
+    full = gzip.compress((tmp_path / "snapshot.db").read_bytes())
+    content[f"Full-00000000-{KEYS + 1:08}-1797620400.gz"] = full
+    path = tmp_path / "given"
+    if form == "tar":
+        path.write_bytes(snapshot_archives.tar(content))
+    else:
+        path.mkdir()
+        for name, data in content.items():
+            (path / name).write_bytes(data)
+    with local_file.verified_file(node, str(path)) as file:
+        assert (file.info.revision, file.lacks_entries) == (KEYS + 1, bool(later))
+        assert (f"revisions {KEYS + 2} to {last}" in file.warning) is bool(later)
+
+
+def test_snapshot_shows_whether_any_user_has_a_password(cluster, online, tmp_path):
+    def read_words(name):
+        online.snapshot(tmp_path / name)
+        return snapshot.verify(tmp_path / name).extra_state.split(",")
+
+    cluster.etcdctl("user", "add", "root", "--no-password")
+    cluster.etcdctl("user", "grant-role", "root", "root")
+    cluster.etcdctl("auth", "enable")
+    assert read_words("before") == ["authentication", snapshot.NO_PASSWORDS]
+    cluster.etcdctl("user", "add", "patroni:secret")
+    assert read_words("after") == ["authentication"]
 
 
 def test_classic_tarball_restores_without_a_parameter(cluster, node, tmp_path):

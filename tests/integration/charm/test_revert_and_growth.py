@@ -111,7 +111,7 @@ def test_first_hook_after_an_offline_defrag_as_root_reports_health(cluster: Clus
         wait=300,
     )
     assert cluster.serves(unit)
-    assert "cannot run" not in cluster.juju.cli("show-status-log", unit)
+    assert "cannot run" not in cluster.juju.cli("show-status-log", unit, "-n", "200")
 
 
 def test_admin_command_reverts_a_key(cluster: Cluster):

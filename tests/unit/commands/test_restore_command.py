@@ -420,16 +420,17 @@ def test_preview_is_short_with_the_warning_first_and_the_command_last(charm, mon
 
 
 @pytest.mark.parametrize(
-    ("stored", "advice"),
+    ("stored", "more", "advice"),
     [
-        (AccessRecord(managed_since=1.0), []),
-        (AccessRecord(managed_since=1.0, passwords={"pg": "f"}), ["with a password: pg"]),
-        (AccessRecord(), ["with a password"]),
+        (AccessRecord(managed_since=1.0), "", []),
+        (AccessRecord(managed_since=1.0, passwords={"pg": "f"}), "", ["with a password: pg"]),
+        (AccessRecord(), "", ["with a password"]),
+        (AccessRecord(), ",no-passwords", []),
     ],
 )
-def test_preview_advises_only_clients_that_may_exist(charm, monkeypatch, stored, advice):
+def test_preview_advises_only_clients_that_may_exist(charm, monkeypatch, stored, more, advice):
     monkeypatch.setattr(restore.record, "read_record", lambda _: stored)
-    charm.detail = replace(charm.detail, extra_state="authentication")
+    charm.detail = replace(charm.detail, extra_state=f"authentication{more}")
     lines = run(charm, {"time": "latest", "dry-run": True})["message"].splitlines()
     assert [line.partition("logs in ")[2] for line in lines if "restart" in line] == advice
 

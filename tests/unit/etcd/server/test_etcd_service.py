@@ -536,6 +536,20 @@ def zap(level: str, message: str, **more: str | list[str]) -> str:
             FailureKind.CORRUPT,
         ),
         ([zap("fatal", "x", error="open /x/db: permission denied")], FailureKind.OTHER),
+        *(
+            (
+                [
+                    zap("panic", "failed to open database", error=error),
+                    "panic: failed to open database",
+                ],
+                kind,
+            )
+            for error, kind in [
+                ("open /x/db: permission denied", FailureKind.OTHER),
+                ("open /x/db: read-only file system", FailureKind.READ_ONLY),
+                ("invalid database", FailureKind.CORRUPT),
+            ]
+        ),
         (
             [zap("fatal", "failed to open WAL", error="wal: file not found")],
             FailureKind.BAD_WAL,
