@@ -113,7 +113,8 @@ restore:
       type: boolean
       default: false
       description: |
-        Restore a copied data directory although its write-ahead log shows writes that are lost.
+        Restore a copied data directory although its write-ahead log shows writes that are lost, or
+        a folder of Gardener's without its delta snapshots.
     allow-missing-hash:
       type: boolean
       default: false
