@@ -1,36 +1,19 @@
-"""Measure how many small changes to the decisions about backups the short run notices.
+"""Makes mutants, applies them, and finds the work that they can change."""
 
-Each mutant changes one operator, condition or call in a function of `MODULES`. It plays the
-histories of the short run in which that function would return something else, and is *killed* by
-the first violation or crash. A mutant *survives* if it changes a history's trace without one. The
-others are *silent*: they are equivalent, no history gets to the case that they change, or the
-trace does not show the change.
-"""
-
-from __future__ import annotations
-
-import argparse
 import ast
 import collections
 import contextlib
 import copy
+import dataclasses
 import gc
 import hashlib
 import importlib
-import itertools
 import pathlib
 import signal
 import sys
-import time
+import threading
 import types
-from collections.abc import Callable, Iterator
-from typing import TYPE_CHECKING, NamedTuple
-
-from simulation.backups import history, seams
-from simulation.backups.world import Violation
-
-if TYPE_CHECKING:
-    from collections.abc import Generator
+from collections.abc import Callable, Generator, Iterable, Iterator
 
 MODULES = (
     *("backup.catalog.write_access", "backup.continuity.assessment", "backup.continuity.expiry"),
@@ -47,10 +30,12 @@ _OPPOSITES = (
 )
 _SWAPS = {**dict(_OPPOSITES), **{second: first for first, second in _OPPOSITES}}
 _CALLS = {"min": "max", "max": "min", "any": "all", "all": "any"}
-_CPU_LIMIT = 2.0  # seconds after which a history or a call counts as hung
+_CALL_LIMIT = 2.0  # seconds of CPU time after which a call counts as hung
+_TOOL = 4  # an ID for `sys.monitoring` that no standard tool uses
 
 
-class Mutant(NamedTuple):
+@dataclasses.dataclass(frozen=True, eq=False)
+class Mutant:
     """A changed function.
 
     Attributes:
@@ -109,6 +94,7 @@ def _compile(function: ast.FunctionDef, before: ast.expr, after: ast.expr) -> ty
 
 
 def list_mutants(module: str) -> Iterator[Mutant]:
+    """Yield every mutant of a module's functions and methods."""
     path = importlib.import_module(module).__file__
     functions = {
         each.__code__.co_firstlineno: each
@@ -123,12 +109,13 @@ def list_mutants(module: str) -> Iterator[Mutant]:
         for before, after in _list_changes(tree):
             change = f"{ast.unparse(before)} -> {ast.unparse(after)}"
             repeats[change] += 1
-            name = _digest(f"{module} {tree.name} {change} {repeats[change]}")
+            name = digest(f"{module} {tree.name} {change} {repeats[change]}")
             description = f"{module}:{before.lineno}: {change}"
             yield Mutant(name, description, function, _compile(tree, before, after))
 
 
-def _digest(text: str) -> str:
+def digest(text: str) -> str:
+    """Return eight hexadecimal digits that depend on the text."""
     return hashlib.sha256(text.encode()).hexdigest()[:8]
 
 
@@ -142,24 +129,60 @@ def applied(mutant: Mutant) -> Generator[None]:
         mutant.function.__code__ = before
 
 
-def _play(root: pathlib.Path, seed: int) -> tuple[str, list[str]]:
-    """Return a history's violation, or "", and its trace."""
-    trace: list[str] = []
-    with _time_limit():
-        return history.play(root, seed, trace=trace), trace
+class HangError(BaseException):
+    """The code has used too much CPU time."""
 
 
 @contextlib.contextmanager
-def _time_limit() -> Generator[None]:
-    signal.setitimer(signal.ITIMER_VIRTUAL, _CPU_LIMIT)
+def time_limit(seconds: float) -> Generator[None]:
+    """Raise `HangError` in the block once it has used some CPU time."""
+
+    def interrupt(*_: object) -> None:
+        raise HangError
+
+    signal.signal(signal.SIGVTALRM, interrupt)
+    signal.setitimer(signal.ITIMER_VIRTUAL, seconds)
     try:
         yield
     finally:
         signal.setitimer(signal.ITIMER_VIRTUAL, 0)
 
 
-def _hang(*_: object) -> None:
-    raise Violation("the code hangs")
+@contextlib.contextmanager
+def watch(mutants: Iterable[Mutant]) -> Generator[set[Mutant]]:
+    """Yield a set that receives each mutant that may change what the block does.
+
+    The functions are pure, so each of their calls is also tried with the code of each mutant.
+    """
+    affected: set[Mutant] = set()
+    waiting = collections.defaultdict(list)
+    codes = {}
+    for each in mutants:
+        codes[id(each.function.__code__)] = each.function.__code__
+        waiting[id(each.function.__code__)].append(each)
+
+    def compare(code: types.CodeType, _: int) -> None:
+        if not (others := waiting[id(code)]):
+            return
+        frame = sys._getframe(1)
+        # A second call could exhaust an iterator, or repeat the effects of a callback.
+        has_effects = any(isinstance(v, (Iterator, Callable)) for v in frame.f_locals.values())
+        if has_effects or threading.current_thread() is not threading.main_thread():
+            affected.update(others)
+        else:
+            result = _call(code, frame)
+            affected.update(each for each in others if _call(each.code, frame) != result)
+        others[:] = [each for each in others if each not in affected]
+
+    start = sys.monitoring.events.PY_START
+    sys.monitoring.use_tool_id(_TOOL, "mutants")
+    sys.monitoring.register_callback(_TOOL, start, compare)
+    for code in codes.values():
+        sys.monitoring.set_local_events(_TOOL, code, start)
+    try:
+        yield affected
+    finally:
+        sys.monitoring.free_tool_id(_TOOL)
 
 
 def _call(code: types.CodeType, frame: types.FrameType) -> object:
@@ -168,88 +191,8 @@ def _call(code: types.CodeType, frame: types.FrameType) -> object:
     keywords = code.co_varnames[code.co_argcount :][: code.co_kwonlyargcount]
     function = types.FunctionType(code, frame.f_globals)
     try:
-        with _time_limit():
+        with time_limit(_CALL_LIMIT):
             result = function(*values, **{each: frame.f_locals[each] for each in keywords})
             return list(result) if isinstance(result, types.GeneratorType) else result
-    except (Exception, Violation) as error:
+    except (Exception, HangError) as error:
         return repr(error)
-
-
-def _find_affected(root: pathlib.Path, seed: int, mutants: list[Mutant]) -> tuple[set, list[str]]:
-    """Play a history. Return the names of the mutants that may change it, and its trace.
-
-    The functions are pure, so each call can also be tried with the code of each mutant.
-    """
-    affected: set[str] = set()
-    waiting = collections.defaultdict(list)
-    for each in mutants:
-        waiting[id(each.function.__code__)].append(each)
-
-    def compare(frame: types.FrameType, *_: object) -> None:
-        if not (others := waiting.get(id(frame.f_code))):
-            return
-        # A second call could exhaust an iterator, or repeat the effects of a callback.
-        if any(isinstance(each, (Iterator, Callable)) for each in frame.f_locals.values()):
-            affected.update(each.name for each in others)
-        else:
-            result = _call(frame.f_code, frame)
-            affected.update(each.name for each in others if _call(each.code, frame) != result)
-        others[:] = [each for each in others if each.name not in affected]
-
-    trace: list[str] = []
-    sys.settrace(compare)
-    violation = history.play(root, seed, trace=trace)
-    sys.settrace(None)
-    if violation:
-        sys.exit(f"Seed {seed} fails without a mutant: {violation}")
-    return affected, trace
-
-
-def _judge(
-    root: pathlib.Path, traces: dict[int, list[str]], killers: collections.Counter
-) -> tuple[str, str]:
-    """Return the verdict on the applied mutant, and the evidence for it."""
-    changes = []
-    for seed in sorted(traces, key=lambda each: -killers[each]):
-        violation, trace = _play(root, seed)
-        if violation:
-            killers[seed] += 1
-            return "killed", f"seed {seed}: {violation[:100]}"
-        lines = itertools.zip_longest(traces[seed], trace)
-        changes += [(seed, old, new) for old, new in lines if old != new][:1]
-    if not changes:
-        return "silent", f"{len(traces)} histories played"
-    seed, old, new = changes[0]
-    return "survives", f"{len(changes)} histories, such as {seed}\n  - {old}\n  + {new}"
-
-
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--sample", type=int, help="try only this many mutants")
-    parser.add_argument("--seed", type=int, default=0, help="the seed of the sample")
-    parser.add_argument("--only", nargs="+", metavar="NAME", help="try only these mutants")
-    parser.add_argument("modules", nargs="*", default=MODULES)
-    options = parser.parse_args()
-    every = [each for module in options.modules for each in list_mutants(module)]
-    names = options.only or [each.name for each in every]
-    chosen = sorted(names, key=lambda each: _digest(f"{options.seed} {each}"))[: options.sample]
-    mutants = [each for each in every if each.name in chosen]
-    gc.freeze()
-    signal.signal(signal.SIGVTALRM, _hang)
-    verdicts, killers = collections.Counter(), collections.Counter()
-    with seams.installed() as root:
-        baseline = {seed: _find_affected(root, seed, mutants) for seed in history.SHORT_RUN}
-        for each in mutants:
-            traces = {s: trace for s, (found, trace) in baseline.items() if each.name in found}
-            with applied(each):
-                verdict, evidence = _judge(root, traces, killers)
-            verdicts[verdict] += 1
-            print(f"{verdict} {each.name} {each.description}\n  {evidence}", flush=True)
-    killed, survived = verdicts["killed"], verdicts["survives"]
-    print(f"{len(mutants)} of {len(every)} mutants: {dict(verdicts)}")
-    print(f"Of those that change behaviour, {killed / max(killed + survived, 1):.0%} are killed")
-    print(f"CPU time: {time.process_time():.0f} s")
-
-
-if __name__ == "__main__":
-    main()

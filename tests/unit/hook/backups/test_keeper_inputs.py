@@ -1,0 +1,131 @@
+"""What the options, the secrets and the records become for the keeper and for commands."""
+
+from __future__ import annotations
+
+import types
+
+import pytest
+
+from backup import keeper_files
+from backup.catalog.owner import FolderOwner
+from backup.catalog.repository import Catalog
+from backup.catalog.signing import Keys
+from backup.continuity.missing import FolderMemory
+from backup.remote import error_map, rclone, selection
+from backup.remote.error_map import RemoteError
+from cluster.model.generation import Generation, RemoteBackup, Source
+from cluster.model.role_record import RoleRecord
+from hook.backups import manager, related_remote
+from hook.backups.manager import Backups
+from hook.context.settings import Problem, Settings
+from keeper import systemd_unit
+from support import fake_unit, state_files
+
+SECRETS = {
+    "rclone-config": {"rclone-conf": "[near]\ntype = sftp\n[far]\ntype = sftp\n"},
+    "backup-passphrase": {"passphrase": "seven long words that nobody would guess"},
+}
+RESTORED = Generation(
+    2, "new", Source.BACKUP, (), RemoteBackup(cluster="7", first_revision=1000), confirmed=True
+)
+
+
+class Application:
+    """An application with two remotes and a passphrase. No remote is contacted.
+
+    Attributes:
+        probes: the remotes that got a test object.
+        keeper: the arguments of the last `systemd_unit.ensure`.
+    """
+
+    def __init__(self, folder, monkeypatch) -> None:
+        self.folder = folder
+        self.peers = fake_unit.Peers(keys=Keys().rotated(1.0), record=RESTORED)
+        self.probes: list[str] = []
+        self.owner: FolderOwner | None = None
+        self.keeper = types.SimpleNamespace()
+        state_files.redirect(monkeypatch, folder, related_remote.FILE)
+        monkeypatch.setattr(rclone.Remote, "list", lambda _: ())
+        monkeypatch.setattr(rclone.Remote, "check", lambda own: self.probes.append(own.location))
+        monkeypatch.setattr(Catalog, "read_owner", lambda _: self.owner)
+        monkeypatch.setattr(systemd_unit, "ensure", self._ensure)
+
+    def _ensure(self, _, config, remote, chosen, keys, copy) -> None:
+        self.keeper = types.SimpleNamespace(config=config, remote=remote, keys=keys, copy=copy)
+
+    def configure(self, **options) -> Backups:
+        remotes = {"backup_remote": "near:etcd", "backup_copy_remote": "far:etcd"}
+        config = {name: name for name in SECRETS}
+        settings = Settings(**remotes | options)
+        node = fake_unit.create(self.folder, self.peers, settings=settings, options=config)
+        model = types.SimpleNamespace(name="prod", uuid="01234567-89ab", config=config)
+        model.get_secret = lambda **given: types.SimpleNamespace(
+            get_content=lambda **_: SECRETS[given["id"]]
+        )
+        model.app = types.SimpleNamespace(name="etcd")
+        charm = types.SimpleNamespace(model=model, config=config, app=model.app)
+        backups = Backups.from_charm(charm, node, selection.OFF)
+        backups.configure_keeper()
+        return backups
+
+
+@pytest.fixture
+def app(tmp_path, monkeypatch) -> Application:
+    return Application(tmp_path, monkeypatch)
+
+
+def test_passphrase_reaches_both_remotes_of_the_keeper_and_of_commands(app):
+    commands = app.configure().build_operations()
+    remotes = app.keeper.remote, app.keeper.copy, commands.remote.settings, commands.copy.settings
+    assert [each.path for each in remotes] == ["near:etcd", "far:etcd"] * 2
+    assert all(each.key for each in remotes)
+
+
+def test_keeper_and_commands_act_as_the_restored_application(app):
+    commands, config = app.configure().build_operations(), app.keeper.config
+    assert commands.keys == app.keeper.keys == app.peers.keys
+    assert commands.claimant == config.claimant and config.claimant.continues == "7"
+    assert commands.about.highest_revision == config.highest_revision == 1000
+    assert config.interval and config.archive_interval and app.probes == ["near:etcd"]
+
+
+def test_refused_retention_lets_nothing_expire(app):
+    backups = app.configure(problems=(Problem(("backup-retention",), "it is invalid"),))
+    assert backups.claimant.retention is None and app.keeper.config.claimant.retention is None
+
+
+def test_passphrases_that_do_not_fit_the_folder_are_not_used(app, monkeypatch):
+    def refuse(*_):
+        raise RemoteError(error_map.Kind.PASSPHRASE, "a passphrase is missing")
+
+    monkeypatch.setattr(Catalog, "check_passphrases", refuse)
+    app.configure()
+    assert app.keeper.remote is None and app.probes == []
+
+
+def test_standby_neither_backs_up_nor_tests_the_remote(app):
+    app.peers.record, app.peers.role = None, RoleRecord(primary="here")
+    app.configure(standby=True)
+    assert app.keeper.config.off and app.probes == []
+
+
+def test_drill_writes_no_test_object_to_another_applications_folder(app):
+    app.owner = FolderOwner("production", "prod", "other-uuid", "7", "token")
+    app.configure(backup_interval=0.0, cluster_name="production")
+    assert app.keeper.remote and app.probes == []
+
+
+def test_new_unit_expects_the_backups_that_the_leader_has_seen(app):
+    backups = app.configure()
+    memory = FolderMemory(keeper_files.FOLDERS, app.keeper.remote, backups.folder)
+    assert not memory.is_expected
+    app.peers.set_state(manager.FOLDER_KEY, memory.name)
+    app.configure()
+    assert memory.is_expected
+
+
+def test_own_remote_replaces_that_of_a_removed_relation(app):
+    app.configure()
+    related_remote.FILE.write(related_remote.Target(app.keeper.remote, archives=True))
+    app.configure()
+    assert related_remote.read_just_removed() is None
