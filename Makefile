@@ -74,8 +74,8 @@ histories: setup ## Run 100,000 random histories each of membership and of backu
 	$(if $(BACKUP_CHECK),,@PYTHONPATH=src:tests $(PYTHON) -m simulation.membership.check $(CHECK))
 	$(if $(CHECK),,@PYTHONPATH=src:tests $(PYTHON) -m simulation.backups $(BACKUP_CHECK))
 
-mutants: setup ## Count the changes to the backup policies that the short run of histories notices
-	@PYTHONPATH=src:tests $(PYTHON) -m simulation.backups.mutate $(MUTANTS)
+mutants: setup ## Count the changes to the backup policies that `make test` notices
+	@PYTHONPATH=src:tests $(PYTHON) -m mutation $(MUTANTS)
 
 functional: setup-tests ## Run all tests against real etcd and rclone, without Juju
 	@$(AS_TESTER) $(PYTHON) scripts/suite.py run functional $(PYTEST)

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 import backup_parts as parts
 import pytest
 import store_proxy
+import store_rules
 
 from backup.remote import rclone
 from backup.remote import settings as remote_settings
@@ -28,6 +29,23 @@ if TYPE_CHECKING:
 def worker(monkeypatch: pytest.MonkeyPatch) -> None:
     """Run rclone as an unprivileged user, as on a unit."""
     monkeypatch.setattr(processes, "WORKER", "nobody")
+
+
+@pytest.fixture(autouse=True)
+def _store_rules(
+    request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
+) -> Iterator[None]:
+    """Fail a test that breaks one of `store_rules`."""
+    buckets = []
+    if "bucket" in request.fixturenames:
+        server = request.getfixturevalue("s3_server")
+        buckets.append(server.folder / request.getfixturevalue("bucket_name"))
+    if "tmp_path" in request.fixturenames:
+        request.getfixturevalue("tmp_path")  # A local remote there must outlast the check.
+    clear_text = store_rules.NoClearText(monkeypatch, buckets)
+    denied_writes = store_rules.NoDeniedWrite().install(monkeypatch)
+    yield
+    assert not [*clear_text.find_violations(), *denied_writes]
 
 
 def _use_rclone(build: str, monkeypatch: pytest.MonkeyPatch) -> str:
