@@ -65,8 +65,8 @@ def route(view: View) -> tuple[str, ...]:
         if has_resource or not units or any(unit.staged for unit in units):
             return ()
         if view.downgrade:
-            back = (r for r in shared if versions.minor_of(r) == versions.DEFAULT_MINOR < highest)
-            return tuple(back)
+            back = (r for r in shared if versions.minor_of(r) == versions.DEFAULT_MINOR)
+            return tuple(r for r in back if versions.minor_of(r) < highest)
         # A minor version after the default takes a request of its own.
         usual = [r for r in ahead if versions.minor_of(r) <= versions.DEFAULT_MINOR]
         return tuple(usual or ahead[:1])
