@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Container, Iterable
-from typing import Any, NamedTuple
+from typing import Annotated, Any, NamedTuple
 
 import msgspec
 
@@ -30,6 +30,7 @@ MAX_PER_UNIT = 100
 """The length beyond which a unit's own list keeps only valid certificates."""
 # In characters. An entry can be long, because JSON needs six characters for a non-ASCII letter.
 _MAX_TEXT_LENGTH = 2 * 4096 * MAX_VALID
+_UnixTime = Annotated[int, msgspec.Meta(ge=0, lt=10**12)]
 
 
 class Access(NamedTuple):
@@ -106,26 +107,42 @@ def unexpired(texts: Iterable[str], now: float) -> tuple[IssuedCertificate, ...]
     return latest((each for text in texts for each in read(text)), now=now)
 
 
-def _parse_entry(serial: str, entry: Any) -> IssuedCertificate | None:
-    """Parse one entry, or return None if it is malformed.
+class _Entry(msgspec.Struct, array_like=True):
+    """The array that is stored for a certificate. See `IssuedCertificate` and `Access`.
 
     Earlier charm revisions wrote fewer fields, and later revisions may write more.
     """
+
+    name: str
+    issued_at: _UnixTime
+    expires_at: _UnixTime
+    unit: str
+    signer: str = ""
+    prefix: str = ""
+    read_only: bool = False
+    gateway: bool = False
+    key_type: Any = ""  # An unknown value must not hide the certificate from a revocation.
+
+
+def _parse_entry(serial: str, stored: Any) -> IssuedCertificate | None:
+    """Parse one entry, or return None if it is malformed."""
     try:
-        name, issued_at, expires_at, unit, *optional = entry
-    except (TypeError, ValueError):
+        entry = msgspec.convert(stored, _Entry)
+    except msgspec.ValidationError:
         return None
-    signer = optional[0] if optional else ""
-    access = Access(*optional[1:4])
-    valid_times = all(type(each) is int and 0 <= each < 10**12 for each in (issued_at, expires_at))
-    valid_types = [type(each) for each in (name, unit, signer, *access)] == [str] * 4 + [bool] * 2
-    if not (valid_times and valid_types and access.prefix.isprintable()):
+    patterns = ((_SERIAL, serial), (_SIGNER, entry.signer), (_UNIT, entry.unit))
+    if not entry.prefix.isprintable() or not all(each.fullmatch(text) for each, text in patterns):
         return None
-    if not (_SERIAL.fullmatch(serial) and _SIGNER.fullmatch(signer) and _UNIT.fullmatch(unit)):
-        return None
-    name = untrusted.printable(name, _MAX_NAME_LENGTH)
-    key_type = next((each for each in optional[4:5] if each in _KEY_TYPES), "")
-    return IssuedCertificate(serial, name, issued_at, expires_at, unit, signer, access, key_type)
+    return IssuedCertificate(
+        serial,
+        untrusted.printable(entry.name, _MAX_NAME_LENGTH),
+        entry.issued_at,
+        entry.expires_at,
+        entry.unit,
+        entry.signer,
+        Access(entry.prefix, entry.read_only, entry.gateway),
+        entry.key_type if entry.key_type in _KEY_TYPES else "",
+    )
 
 
 def to_text(certificates: Iterable[IssuedCertificate]) -> str:

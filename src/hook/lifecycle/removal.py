@@ -138,10 +138,11 @@ WantedBy=multi-user.target
 
 def unit_text(home: pathlib.Path, unit: str) -> str:
     """Return the clean-up service, which does nothing if another unit now owns the machine."""
-    # The grep pattern matches `"unit": "etcd/0"}` in the owner record. It has dots in place of the
-    # characters that systemd or the shell would interpret.
     record = machine_owner.FILE.path
-    ours = f"{systemd_unit.shell_test_absent(record)} || grep -q unit....{unit}.}} {record}"
+    # The charm's code is gone by then. The script has no character that systemd would interpret.
+    script = "import json, sys; sys.exit(json.load(sys.stdin)[sys.argv[1]] != sys.argv[2])"
+    names_unit = f'python3 -I -c "{script}" unit {unit} <{record}'
+    ours = f"{systemd_unit.shell_test_absent(record)} || {names_unit}"
     check = f"sleep {_REMOVAL_DELAY}; {systemd_unit.shell_test_absent(home)} && {{ {ours}; }}"
     condition = processes.with_clean_environment(["/bin/sh", "-c", check])
     writable = ("/etc", "/usr/local", "/var/lib", "/run", client_archive.PATH.parent)

@@ -523,6 +523,10 @@ def test_cleanup_is_skipped_if_unit_is_back(
             machine_owner.FILE.path.write_text(record.to_json())
         done = subprocess.run(shlex.split(condition), check=False, timeout=20)
         assert (done.returncode == 0) == cleans, record
+    for text, cleans in (('{"unit":"etcd/0","later":1}', True), ('"unit": "etcd/0"}', False)):
+        machine_owner.FILE.path.write_text(text)
+        done = subprocess.run(shlex.split(condition), check=False, timeout=20)
+        assert (done.returncode == 0) == cleans, text
     machine_owner.FILE.remove()
     (tmp_path / "unit-etcd-0").mkdir()
     assert subprocess.run(shlex.split(condition), check=False, timeout=20).returncode
