@@ -102,15 +102,18 @@ def test_patroni_guide_reverts_only_the_config_after_a_failover(
         assert (patroni.primary_identity(REPLICA), read("sync"), read("history")) == before
 
 
-def test_first_hook_after_an_offline_defrag_as_root_reports_health(cluster: Cluster):
+def test_hook_that_repairs_an_offline_defrag_as_root_reports_health(cluster: Cluster):
     unit = cluster.leader()
-    cluster.juju.exec(
+    # Before its third restart, etcd counts as starting. No other hook runs during this command.
+    has_failed = "[ $(systemctl show --property=NRestarts --value etcd) -ge 3 ]"
+    output = cluster.juju.exec(
         "systemctl stop etcd && etcdutl defrag --data-dir /var/lib/etcd/current/etcd && "
-        "! systemctl start etcd && JUJU_DISPATCH_PATH=hooks/update-status ./dispatch",
+        f"! systemctl start etcd && until {has_failed}; do sleep 1; done && "
+        "JUJU_DISPATCH_PATH=hooks/update-status ./dispatch && status-get",
         unit=unit,
         wait=300,
     )
-    assert cluster.serves(unit)
+    assert output.stdout.split()[-1] == "active" and cluster.serves(unit)
     assert "cannot run" not in cluster.juju.cli("show-status-log", unit, "-n", "200")
 
 
