@@ -18,7 +18,7 @@ OPTIONS = {
         "auto-compaction-retention auto-compaction-mode auto-defrag auto-defrag-free-percent"
         " auto-defrag-free-bytes auto-defrag-window auto-defrag-single-member"
     ),
-    "Recover": "recover-nospace recover-quorum-loss recover-total-loss standby-of",
+    "Recover": "recover-nospace recover-quorum-loss recover-total-loss standby-of drill",
     "Upgrade etcd": "upgrade-policy etcd-source",
     "Tune etcd": (
         "heartbeat-interval election-timeout max-request-bytes max-txn-ops snapshot-count"

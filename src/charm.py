@@ -26,7 +26,7 @@ from etcd.server import service
 from hook import advisories, failures, unit_status
 from hook.backups.manager import Backups
 from hook.certificates import operator_clients
-from hook.context import config_rollout, stamp_copy
+from hook.context import config_rollout, inheritance, stamp_copy
 from hook.context.local_state import LocalState
 from hook.context.unit import HookState, Node
 from hook.lifecycle import admin_command, install, machine_owner
@@ -314,11 +314,16 @@ class EtcdCharm(ops.CharmBase):
         if not attached:
             local.await_disk(service.DATA_ROOT)
         root, storage = data_root.locate_data(service.DATA_ROOT, mounted)
-        settings = config_rollout.read_settings(self.config, self.peers, self.app.name)
+        if inherited := inheritance.read(self.peers.state()):
+            related = self.s3.related
+            inherited = inheritance.select_applicable(inherited, self.config, has_relation=related)
+        options = {**self.config, **inherited}
+        settings = config_rollout.read_settings(options, self.peers, self.app.name)
         node = Node(
             unit=self.unit.name,
             peers=self.peers,
-            options=self.config,
+            options=options,
+            inherited=inherited,
             certificates=store.Store(),
             charm_dir=self.charm_dir,
             state=HookState(self.peers.me(), settings, DataRoot(root)),

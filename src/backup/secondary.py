@@ -10,17 +10,37 @@ from backup.catalog import listing
 from backup.catalog.listing import Listing
 from backup.catalog.repository import Catalog
 from backup.remote import rclone
-from backup.remote.error_map import RemoteError
+from backup.remote.encryption import Encryption
+from backup.remote.error_map import Kind, RemoteError
 
 
-def read(primary: Catalog, copy: Catalog | None) -> Listing:
+def read(primary: Catalog, copy: Catalog | None, *, partly: bool = False) -> Listing:
     """List the backups on both remotes, or on only one if the other cannot be read.
 
-    `copy` is None if there is no secondary remote.
+    `copy` is None if there is no secondary remote. With `partly`, the backups that can be
+    decrypted are listed even if newer data cannot. `Listing.primary_error` then says so, and they
+    can be chosen only by their IDs.
 
     Raises:
-        RemoteError: neither remote can be read.
+        RemoteError: neither remote can be read, or the newest data needs another passphrase.
     """
+    try:
+        found = _read_both(primary, copy)
+        newest = max((*found.unreadable, *(each.id for each in found.manifests)), default="")
+        if found.encryption.get(newest) is Encryption.UNKNOWN and newest in found.unreadable:
+            raise primary.remote.passphrase_error()
+    except RemoteError as error:
+        if error.kind is not Kind.PASSPHRASE or not partly:
+            raise
+        found = primary.read_partly()
+        if not found.manifests:
+            raise
+        problem = f"newer data cannot be read, because {error}"
+        return structs.replace(found, problems=(problem, *found.problems), primary_error=problem)
+    return found
+
+
+def _read_both(primary: Catalog, copy: Catalog | None) -> Listing:
     if copy is None:
         return primary.read()
     try:

@@ -11,15 +11,17 @@ import time
 from typing import TYPE_CHECKING
 
 import errors
-from backup import keeper_status
+from backup import keeper_files, keeper_status
 from cluster.analysis import memory
 from cluster.maintenance import messages as maintenance_messages
 from cluster.model import generation
 from cluster.model.advisory import Advisory, Topic
+from cluster.model.mode import Stage
 from etcd.faults import crashes
 from etcd.server import host
 from hook.certificates import cutoffs
-from hook.context import option_advice
+from hook.context import inheritance, option_advice
+from hook.standby import kept_export
 from keeper import disk_watch
 from keeper.maintenance import store as maintenance_store
 from machine import files, procfs
@@ -79,6 +81,22 @@ def check_unit(node: Node, related: Collection[str]) -> Iterator[Advisory]:
     )
     yield from option_advice.list_advisories(node.settings, node.options, deployment)
     yield cutoffs.advise(node)
+    yield kept_export.advise(node)
+    remote = keeper_files.SECRETS.read().remote
+    if remote and remote.key and remote.passphrases.slip:
+        yield Advisory(
+            Topic.WEAK_PASSPHRASE,
+            f"the passphrase of the backups is {remote.passphrases.slip}",
+            "It is easy to guess. Put a random one into the secret of backup-passphrase, and "
+            "move this one to its field previous",
+        )
+    if node.inherited and node.mode.stage is Stage.OWN_CLUSTER and node.settings.backup_interval:
+        command = inheritance.format_command(node.application, node.inherited)
+        yield Advisory(
+            Topic.INHERITED_OPTIONS,
+            "some options come from the export",
+            f"juju config does not show them, and cannot reset them, until you run `{command}`",
+        )
     if procfs.is_in_memory(node.root.path):
         yield Advisory(
             Topic.DATA_IN_MEMORY,

@@ -17,12 +17,14 @@ from backup.pitr import auth_history, choice
 from backup.pitr import history as pitr_history
 from backup.pitr.history import ArchivedChange, HistoryReader, RecoveryPoint
 from backup.pitr.recovery_points import RebuildPlan, RecoveryPointError, RecoveryPoints
+from backup.remote.encryption import Encryption
 from backup.remote.error_map import RemoteError
 from values import plurals
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Generator
 
+    from backup.catalog.listing import Listing
     from backup.continuity.left_out import Newer
     from backup.pitr.archive import Segment
 
@@ -244,12 +246,14 @@ def _needing_archive(backups: operations.Operations) -> Generator[None]:
 
 
 @contextlib.contextmanager
-def as_backup_error() -> Generator[None]:
-    """Turn a `RecoveryPointError` into the error of a command."""
+def as_backup_error(listing: Listing | None = None) -> Generator[None]:
+    """Turn a `RecoveryPointError` about the backups in `listing` into the error of a command."""
     try:
         yield
     except RecoveryPointError as problem:
-        raise errors.BackupError(f"{problem}{_UNCHANGED}") from problem
+        locked = listing.encrypted_as(Encryption.UNKNOWN) if listing else []
+        note = f". Backups up to {locked[-1]} need another passphrase" if locked else ""
+        raise errors.BackupError(f"{problem}{note}{_UNCHANGED}") from problem
 
 
 def is_latest(time_text: object) -> bool:

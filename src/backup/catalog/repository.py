@@ -12,6 +12,7 @@ are ordered by generation and revision, so a wrong clock cannot reorder them.
 from __future__ import annotations
 
 import contextlib
+import copy
 import hashlib
 import pathlib
 import tempfile
@@ -109,6 +110,12 @@ class Catalog:
             store_time = max(entry.modified for entry in entries)
             texts = self._download(wanted, cache / "objects", store_time - _SETTLED)
         return listing.build_listing(entries, texts, time.time(), self._keys)
+
+    def read_partly(self) -> Listing:
+        """List the backups, even if the newest objects need another passphrase."""
+        partial = copy.copy(self)
+        partial._snapshots = self._snapshots.partly()
+        return partial.read()
 
     def _download(
         self, entries: Sequence[RemoteObject], cache: pathlib.Path, settled: float

@@ -73,6 +73,11 @@ class Keys(msgspec.Struct, frozen=True):
         """Only the application's first key."""
         return Keys(self.keys[-1:])
 
+    def digest(self, text: str) -> str:
+        """Return a hash of a secret text. Without the keys, it does not help to guess the text."""
+        first = self.keys[-1].value if self.keys else ""
+        return hmac.new(first.encode(), f"digest {text}".encode(), "sha256").hexdigest()[:16]
+
     def extended(self, later: Keys) -> Keys:
         """Return these keys, and those that the same application has created since."""
         return Keys((*(key for key in later.keys if key not in self.keys), *self.keys))

@@ -36,6 +36,20 @@ _STORED = re.compile(rf"(.*/|){_FOLDER.pattern}/([^/]+){re.escape(SUFFIX)}")
 _HEADER_BYTES = 32
 _AUTHENTICATOR_BYTES = 16
 BLOCK_BYTES = 64 * 1024
+MAGIC = b"RCLONE\0\0"
+"""The first bytes of an encrypted object."""
+# A random passphrase in Base64 can start with a slash, so a path needs more signs than that.
+_SLIPS = {
+    "a secret's URI": r"secret:\S+",
+    "an unexpanded variable or command": (
+        r"\$\(.*\)|\$\{.*\}|`.*`|\{\{.*\}\}|%\w+%|\$[A-Z_][A-Z0-9_]*|\$[a-z_][a-z0-9_]*"
+    ),
+    "a file's name": r".*\.(?i:txt|key|pem|pass|secret|asc|gpg|conf|env|json|ya?ml)",
+    "a path": (
+        r"(~\w*|\.\.?|\$[A-Z]+|\$\{\w+\}|file:|/home|/Users|/root|/tmp|/etc|/run|/var)/.*"
+        r"|[A-Z]:\\.*|[a-z_.-]*(/[a-z0-9_.-]+)+"
+    ),
+}
 
 
 class Encryption(enum.Enum):
@@ -65,6 +79,16 @@ class Passphrases(records.Redacted, frozen=True):
         """The key of each passphrase."""
         return [key for key, _ in self.texts]
 
+    @property
+    def slip(self) -> str:
+        """What the current passphrase looks like, if that is a mistake such as "a path", or ""."""
+        text = dict(self.texts).get(self.current, "").strip("\"'")
+        return next((name for name, pattern in _SLIPS.items() if re.fullmatch(pattern, text)), "")
+
+    def with_previous(self, others: Passphrases) -> Passphrases:
+        """Return these passphrases, with all of `others` as further previous ones."""
+        return Passphrases(self.current, tuple(dict.fromkeys((*self.texts, *others.texts))))
+
 
 NONE = Passphrases()
 
@@ -85,7 +109,7 @@ def read_secret(fields: Mapping[str, str], known: Passphrases = NONE) -> Passphr
         )
     if len(previous) > MAX_PREVIOUS:
         raise _invalid(f"has more than {MAX_PREVIOUS} previous passphrases. Remove the oldest")
-    current = [] if current[0].lower() == _OFF else current
+    current = [] if is_off(fields) else current
     texts = dict.fromkeys((*current, *previous))
     if not all(MIN_LENGTH <= len(text) <= MAX_LENGTH and text.isprintable() for text in texts):
         raise _invalid(
@@ -94,6 +118,11 @@ def read_secret(fields: Mapping[str, str], known: Passphrases = NONE) -> Passphr
     keys = {text: key for key, text in known.texts}
     pairs = tuple((keys.get(text) or _derive_key(text), text) for text in texts)
     return Passphrases(pairs[0][0] if current else "", pairs)
+
+
+def is_off(fields: Mapping[str, str]) -> bool:
+    """Return whether the operator's secret asks for clear text."""
+    return [line.lower() for line in _read_lines(fields.get("passphrase", ""))] == [_OFF]
 
 
 def _read_lines(text: str) -> list[str]:
@@ -115,18 +144,24 @@ def _derive_key(passphrase: str) -> str:
     ).hex()
 
 
-def crypt_sections(path: str, obscured: str, *, is_s3: bool) -> dict[str, dict[str, str]]:
-    """Return the rclone remotes `READER` and `WRITER`, which decrypt and encrypt below `path`.
+def crypt_sections(
+    path: str, target: str, obscured: str, *, is_s3: bool
+) -> dict[str, dict[str, str]]:
+    """Return the rclone remotes `READER` and `WRITER`.
 
-    `obscured` is the passphrase as `rclone obscure` prints it.
+    They decrypt below `path`, and encrypt below `target`. `obscured` is the passphrase as
+    `rclone obscure` prints it.
     """
     crypt = {"type": "crypt", "remote": path, "filename_encryption": "off", "password": obscured}
     if not is_s3:
-        return {READER: crypt, WRITER: crypt}
+        return {READER: crypt, WRITER: crypt | {"remote": target}}
     # In rclone 1.60, `crypt` ignores --ignore-checksum. It deletes an upload whose ETag is not its
     # MD5, which is every upload to a bucket that uses KMS. It skips that comparison if the store
     # has no hashes, and `combine` has only the hashes that all of its upstreams have.
-    quoted = path.replace('"', '""')
+    #
+    # `combine` sends HEAD requests, and fails if the store responds with 403 for a missing object.
+    # `no_head_object` saves them. Every path then looks like an object, except a remote's root.
+    quoted = target.replace(":", ",no_head_object=true:", 1).replace('"', '""')
     upstreams = f'"store={quoted}" unused=etcd-charm-no-hashes:'
     return {
         READER: crypt,

@@ -39,7 +39,12 @@ class Objects(Process):
     """The objects in a folder. Their names are relative to it.
 
     A method raises `RemoteError` if its request fails, unless it says otherwise.
+
+    Attributes:
+        lists_partly: `list` succeeds even if the newest object cannot be decrypted.
     """
+
+    lists_partly = False
 
     def list(self, prefix: str = "") -> tuple[RemoteObject, ...]:
         """Return all objects below a folder, sorted by name. An absent folder is empty.
@@ -54,8 +59,8 @@ class Objects(Process):
         newest = max(entries, key=lambda each: (each.modified, not each.is_readable), default=None)
         if newest is None:
             self._check_crypt_password()
-        elif not newest.is_readable:
-            raise self._passphrase_error()
+        elif not newest.is_readable and not self.lists_partly:
+            raise self.passphrase_error()
         return entries
 
     def find(self, name: str) -> RemoteObject | None:
@@ -162,7 +167,8 @@ class Objects(Process):
     def _key(self) -> str:
         return self.settings.key
 
-    def _passphrase_error(self) -> RemoteError:
+    def passphrase_error(self) -> RemoteError:
+        """Return the error for an object here that none of the passphrases can decrypt."""
         if not self.settings.passphrases.texts:
             message = (
                 f"the passphrase is missing: {self.location} is encrypted. Set "
@@ -172,7 +178,7 @@ class Objects(Process):
             message = (
                 f"the passphrase is wrong: {self.location} is encrypted with another. Correct the "
                 f"secret {encryption.OPTION}. To change the passphrase, put the old one in the "
-                "secret's field previous"
+                "secret's field previous. With standby-of, use a newer export"
             )
         return RemoteError(error_map.Kind.PASSPHRASE, message)
 

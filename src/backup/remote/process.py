@@ -102,6 +102,7 @@ class Process:
         on_stats: Callable[[int], object] | None = None,
         stdout: int = processes.PIPE,
         key: str = "",
+        target: str = "",
     ) -> bytes:
         """Run rclone until it exits, and return its standard output.
 
@@ -119,13 +120,14 @@ class Process:
             on_stats: called once a second with the bytes that rclone has transferred.
             stdout: a file descriptor that receives the output, which is then not returned.
             key: the key of the passphrase for the paths from `_root`.
+            target: the rclone path at which `encryption.WRITER` starts, if not this folder.
         """
         if on_stats:
             arguments = [*arguments, "--stats", "1s", "--stats-log-level", "NOTICE"]
-        with self._prepared(arguments, descriptors, key) as (command, inherited, environment):
+        with self._prepared(arguments, descriptors, key, target) as prepared:
             with memory_file("input", data) as stdin:
                 os.lseek(stdin, 0, os.SEEK_SET)
-                process = self._start(command, inherited, environment, stdin=stdin, stdout=stdout)
+                process = self._start(*prepared, stdin=stdin, stdout=stdout)
             try:
                 out, stderr = self._read(process, timeout, limit, check, on_line, on_stats)
                 code = process.wait(timeout=30)
@@ -228,7 +230,7 @@ class Process:
 
     @contextlib.contextmanager
     def _prepared(
-        self, arguments: list[str], more: tuple[int, ...], key: str = ""
+        self, arguments: list[str], more: tuple[int, ...], key: str = "", target: str = ""
     ) -> Generator[tuple[list[str], tuple[int, ...], dict[str, str]]]:
         """Yield rclone's command line, the descriptors that it inherits, and its environment."""
         settings = self.settings
@@ -238,7 +240,9 @@ class Process:
             sections = with_defaults(settings.sections, settings.environment)
             if key:
                 is_s3 = settings.store_options.get("type") == "s3"
-                added = encryption.crypt_sections(settings.path, self._obscure(key), is_s3=is_s3)
+                added = encryption.crypt_sections(
+                    settings.path, target or settings.path, self._obscure(key), is_s3=is_s3
+                )
                 sections = {**sections, **added}
             text = config_text.write(sections)
             config = stack.enter_context(memory_file("rclone", text.encode()))

@@ -38,7 +38,7 @@ from machine.waiting import Backoff
 
 type Progress = Callable[[int, int], None]
 """Called about once a second with the bytes transferred and the total, or 0 if that is unknown."""
-type _Run = Callable[[list[str]], object]
+type _Run = Callable[[list[str], str], object]
 type _Download = Callable[[list[str], str], bool]
 # A download of several objects fails once this many have sent more data than the caller allows.
 _MAX_OVERSIZED = 5
@@ -89,6 +89,12 @@ class Remote(Objects):
         """Return the remote for a subfolder."""
         path = objects.join(self.settings.path, folder)
         return Remote(structs.replace(self.settings, path=path), self._binary, self._client)
+
+    def partly(self) -> Remote:
+        """Return this folder with `lists_partly` set."""
+        remote = Remote(self.settings, self._binary, self._client)
+        remote.lists_partly = True
+        return remote
 
     def encrypted_like(self, name: str) -> Remote:
         """Return this folder, set to encrypt as the object `name` is encrypted, if that exists.
@@ -197,11 +203,12 @@ class Remote(Objects):
                     file.fileno(),
                     name,
                     key,
-                    lambda command: self._transfer(
+                    lambda command, target: self._transfer(
                         command,
                         lambda: sent,
                         on_stats=report,
                         descriptors=(file.fileno(),),
+                        target=target,
                         key=key,
                     ),
                 )
@@ -303,7 +310,7 @@ class Remote(Objects):
         """Like `find`, but raise RemoteError if the object needs another passphrase."""
         entry = self.find(name)
         if entry and not entry.is_readable:
-            raise self._passphrase_error()
+            raise self.passphrase_error()
         return entry
 
     def _may_be_damage(self, error: RemoteError) -> bool:
@@ -324,7 +331,7 @@ class Remote(Objects):
         """Upload or overwrite a small object."""
         key = self._key
         # Do not use `rcat`: it omits the Content-MD5 header that buckets with object lock require.
-        self._upload(0, name, key, lambda command: self._run(command, data=data, key=key))
+        self._upload(0, name, key, lambda argv, to: self._run(argv, data, key=key, target=to))
         if self.settings.passphrases.texts:
             self._delete_replaced(name, key)
 
@@ -343,19 +350,22 @@ class Remote(Objects):
     def _upload(self, descriptor: int, name: str, key: str, run: _Run) -> None:
         """Call `run` with the command that uploads rclone's file descriptor as an object.
 
-        A missing S3 bucket is created, unless the configuration sets `no_check_bucket`.
+        The second argument of `run` is the `target` for `_run`. A missing S3 bucket is created,
+        unless the configuration sets `no_check_bucket`.
         """
         with self._upload_name(name, key) as upload_name:
-            target = self._content_path(upload_name, key, encryption.WRITER)
-            command = [*_UPLOAD, remote_process.fd_path(descriptor), target]
+            folder, _, leaf = encryption.crypt_name(upload_name, key).rpartition("/")
+            target = self._path(folder)
+            destination = f"{encryption.WRITER}:{leaf}" if key else self._path(upload_name)
+            command = [*_UPLOAD, remote_process.fd_path(descriptor), destination]
             try:
-                run(command)
+                run(command, target)
             except RemoteError as error:
                 store = self.settings.store_options
                 may_create = store.get("type") == "s3" and "no_check_bucket" not in store
                 if error.kind is not error_map.Kind.NOT_FOUND or not may_create:
                     raise
-                run([*command, _CREATE_BUCKET])
+                run([*command, _CREATE_BUCKET], target)
 
     @contextlib.contextmanager
     def _upload_name(self, name: str, key: str) -> Generator[str]:
@@ -516,14 +526,15 @@ class Remote(Objects):
             return
         command = ["copy", "--transfers", "8", "--no-check-dest", *_NO_MD5]
         command += ["--files-from-raw", "-"]
-        target = self._content_path("", self._key, encryption.WRITER)
+        destination = self._root(self._key, encryption.WRITER)
         with files.open_directory(local) as folder:
             self._run(
-                [*command, remote_process.fd_path(folder), target],
+                [*command, remote_process.fd_path(folder), destination],
                 "\n".join(names).encode(),
                 objects.BULK_TIMEOUT,
                 descriptors=(folder,),
                 key=self._key,
+                target=self._path(encryption.folder_name(self._key)),
             )
 
     def _copy_down(
@@ -573,12 +584,12 @@ class Remote(Objects):
                 ) from error
         return None
 
-    def _content_path(self, name: str, key: str, crypt: str = encryption.READER) -> str:
-        """Return the path through which rclone reads or writes an object's content.
+    def _content_path(self, name: str, key: str) -> str:
+        """Return the path through which rclone reads an object's content.
 
         A `name` that is empty or ends in a slash stands for the objects of that folder.
         """
-        return objects.join(self._root(key, crypt), encryption.crypt_name(name, key))
+        return objects.join(self._root(key, encryption.READER), encryption.crypt_name(name, key))
 
 
 class _OversizedError(Exception):

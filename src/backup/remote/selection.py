@@ -73,18 +73,20 @@ def encrypt(
     choices: tuple[Choice, Choice],
     secret: Mapping[str, str] | None,
     stored: RemoteSettings | None = None,
+    inherited: encryption.Passphrases = encryption.NONE,
 ) -> list[Choice]:
     """Return both remotes with their passphrases. Without those, neither remote is usable.
 
     `secret` has the fields of `backup-passphrase`. It is None if the option is not set, and empty
     if the secret cannot be read. `stored` are any earlier settings, whose keys save time.
+    `inherited` are the passphrases of an export. With a secret, they are previous ones.
     """
     if secret is None or not any(each.settings for each in choices):
-        return list(choices)
+        return [_with_passphrases(each, inherited) for each in choices]
     if secret:
         try:
             known = stored.passphrases if stored else encryption.NONE
-            passphrases = encryption.read_secret(secret, known)
+            passphrases = encryption.read_secret(secret, known).with_previous(inherited)
         except RemoteError as error:
             failure = _to_invalid(error)
         else:

@@ -17,7 +17,6 @@ _KINDS = (
     ),
     (rb"Salted__|U2FsdGVkX1", f"is encrypted with OpenSSL. {_DECRYPT}"),
     (rb"\$ANSIBLE_VAULT;", f"is encrypted with Ansible Vault. {_DECRYPT}"),
-    (rb"RCLONE\x00\x00", "is encrypted by rclone. Download it through its crypt remote"),
     (
         rb"7z\xbc\xaf\x27\x1c|Rar!\x1a\x07|\x04\x22\x4d\x18",
         "is packed with 7-Zip, RAR or LZ4. Extract the snapshot yourself first",

@@ -88,6 +88,8 @@ class PrimarySurvey(msgspec.Struct, frozen=True):
         notice = self.notice
         if notice and notice.moved_to:
             return f"the primary now uses the folder {notice.moved_to}. Deploy a new standby"
+        if listing.move:
+            return f"{listing.move.description}. Use a newer export"
         if not listing.manifests and not listing.unreadable:
             return "the primary's backups are missing from the remote. See the primary's status"
         if newest.cluster_id in listing.reverted:

@@ -18,6 +18,7 @@ import msgspec
 import records
 from backup.catalog.signing import Keys
 from backup.remote import error_map
+from backup.remote.encryption import Encryption
 from backup.remote.error_map import RemoteError
 from backup.standby import documents
 from machine import state_file
@@ -100,7 +101,12 @@ def upload(folder: rclone.Remote, update: Update) -> None:
     Raises:
         RemoteError: the remote cannot be read or written.
     """
-    stored = download(folder, update.keys)
+    try:
+        stored = download(folder, update.keys)
+    except RemoteError as error:
+        if error.kind is not error_map.Kind.PASSPHRASE:
+            raise
+        stored = None  # The operator has dropped its passphrase.
     if supersedes(update, stored):
         folder.put_bytes(_OBJECT, update.to_bytes())
     elif stored and stored.sequence == update.sequence:
@@ -149,12 +155,15 @@ def _derive(secret: str) -> bytes:
 
 
 def renew(folder: rclone.Remote, name: str, data: bytes) -> None:
-    """Write an existing object again if it is over a day old, unless the store forbids that.
+    """Write an existing object again if it is over a day old, or if the passphrase has changed.
+
+    A store that forbids this causes no error.
 
     Raises:
         RemoteError: the remote fails.
     """
     entry = folder.find(name)
-    if entry and time.time() - entry.modified > DAY:
+    outdated = entry and entry.encryption is not Encryption.CURRENT
+    if entry and (outdated or time.time() - entry.modified > DAY):
         with error_map.ignore_protected():
             folder.put_bytes(name, data)

@@ -37,6 +37,8 @@ class Topic(enum.Enum):
     CRASHES = "crashes"
     DATA_IN_MEMORY = "data-in-memory"
     LOW_MEMORY = "low-memory"
+    EXPORT = "export"
+    WEAK_PASSPHRASE = "weak-passphrase"  # noqa: S105
     NO_SNAPSHOTS = "no-snapshots"
     SKIPPED_DEFRAG = "skipped-defrag"
     RETAINED_DATA = "retained-data"
@@ -47,6 +49,7 @@ class Topic(enum.Enum):
     NEW_RELEASE = "new-release"
     MIXED_VERSIONS = "mixed-versions"
     ZONES = "zones"
+    INHERITED_OPTIONS = "inherited-options"
     NO_EFFECT = "no-effect"
     TWO_MEMBERS = "two-members"
 

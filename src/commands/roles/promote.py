@@ -24,6 +24,7 @@ from backup.standby.survey import PrimarySurvey
 from cluster.access.model import ROLE_PREFIX
 from cluster.model import rotation_record
 from cluster.model.generation import Generation
+from cluster.model.mode import Stage
 from cluster.model.role_record import Order
 from cluster.modes import promotion
 from commands.framework import registry
@@ -31,10 +32,13 @@ from commands.framework.action_base import ActionError, ActionHost
 from etcd.offline import snapshot
 from etcd.storage import bbolt
 from hook.certificates import operator_clients
+from hook.context import inheritance
 from hook.context.unit import Node
 from hook.reconcile import fast_path
 from hook.restore import propose, sharing, space_checks
 from hook.standby import export as exports
+from hook.standby import inheriting
+from relations import liveness, s3
 from relations.peer.relation import Peers
 from tls import inventory
 from values import juju_run
@@ -76,19 +80,25 @@ class _Preview(msgspec.Struct, frozen=True):
 def _promote(host: ActionHost, confirm: bool, force: bool, rehearsal: bool) -> dict[str, Any]:
     host.require_leader()
     node = host.node
-    backups = host.charm.build_backups(host.node)
+    rehearsal = rehearsal or node.settings.drill
+    given = exports.read(host.charm.model, node)
+    is_idle = node.mode.stage is Stage.STANDBY
+    if is_idle and inheriting.inherit(node.peers, given, is_drill=node.settings.drill):
+        fast_path.reconcile_soon(node)  # No hook has run since the export was granted or changed.
+        node = host.charm.build_node()
+    backups = host.charm.build_backups(node)
     record = node.peers.role_record()
-    export = exports.read(host.charm.model, node)
-    follower = Follower(backups.remote(), export.primary, backups.workdir)
+    follower = Follower(backups.remote(), given.primary, backups.workdir)
     with node.peers.tracking_leadership():
         preview = _preview(follower, node.peers, rehearsal=rehearsal)
-        export = exports.apply_update(export, follower.update)
+        export = exports.apply_update(given, follower.update)
         preview.warnings.extend([*export.warnings, *_list_stranded(node, export)])
         if export.partial:
             preview.obstacles.append("the records of clients are missing, and need a new export")
         if not confirm:
             preview.warnings.append(follower.mirror.check_leases(preview.point))
-            return _preview_results(node.application, preview, rehearsal=rehearsal)
+            results = _preview_results(node, preview, rehearsal=rehearsal)
+            return results | _describe_lacking(host, node, export)
         if preview.obstacles and not force:
             raise ActionError(
                 f"Not promoted: {'; '.join(preview.obstacles)}. Nothing was changed. {_OVERRIDE}"
@@ -99,7 +109,8 @@ def _promote(host: ActionHost, confirm: bool, force: bool, rehearsal: bool) -> d
         proposal = _build_proposal(node, follower, preview, path)
         sharing.start_share(node, proposal)
         exports.adopt(node, export, _charm_users(path))
-        fenced = "no, because this is a rehearsal" if rehearsal else _test_fencing(follower)
+        inheriting.inherit(node.peers, given, is_drill=rehearsal)
+        fenced = "no, because this is a drill" if rehearsal else _test_fencing(follower)
     application, model, _ = node.peers.identity
     first = proposal.detail.first_revision
     author = secrets.token_hex(8)
@@ -114,8 +125,25 @@ def _promote(host: ActionHost, confirm: bool, force: bool, rehearsal: bool) -> d
         **_describe(preview),
         "first-revision": str(first),
         "fenced": fenced,
+        "endpoints": ",".join(_list_endpoints(node)),
         "message": "The promotion has started. Follow the progress with juju status",
     }
+
+
+def _list_endpoints(node: Node) -> list[str]:
+    """Return the URLs at which the promoted cluster will serve clients."""
+    own = (unit.client_url for unit in node.peers.units() if unit.alive and unit.client_url)
+    return list(node.settings.client_urls) or sorted(own)
+
+
+def _describe_lacking(host: ActionHost, node: Node, export: exports.Export) -> dict[str, str]:
+    """Return the result that names the primary's options which this application lacks."""
+    model = host.charm.model
+    has_relation = bool(liveness.live_relations(model, s3.ENDPOINT))
+    lacking = inheriting.list_lacking(node, model.config, export, has_relation=has_relation)
+    command = inheritance.format_command(node.application, lacking)
+    text = f"the primary had options that this application lacks. To set them, run `{command}`"
+    return {"options": text} if lacking else {}
 
 
 def _list_stranded(node: Node, export: exports.Export) -> list[str]:
@@ -225,8 +253,8 @@ def _describe(preview: _Preview) -> dict[str, Any]:
     return results | ({"warning": warning} if warning else {})
 
 
-def _preview_results(application: str, preview: _Preview, *, rehearsal: bool) -> dict[str, Any]:
-    flags = "rehearsal=true " * rehearsal + "confirm=true"
-    run = juju_run.command(application, f"promote {flags}")
+def _preview_results(node: Node, preview: _Preview, *, rehearsal: bool) -> dict[str, Any]:
+    flags = "rehearsal=true " * (rehearsal and not node.settings.drill) + "confirm=true"
+    run = juju_run.command(node.application, f"promote {flags}")
     message = f"nothing was changed. {_OVERRIDE}" if preview.obstacles else "nothing was changed"
     return {**_describe(preview), "message": message, "run": run}

@@ -13,25 +13,22 @@ from msgspec import structs
 
 import errors
 from backup import keeper_files
-from backup.catalog import repository
+from backup.catalog import listing, repository
 from backup.catalog.owner import RetentionOptions
 from backup.catalog.repository import Catalog
 from backup.catalog.write_access import Claimant
 from backup.continuity.missing import FolderMemory
 from backup.local.catalog import LocalCatalog
 from backup.remote import encryption, rclone, selection
-from backup.remote.error_map import RemoteError
+from backup.remote.error_map import Kind, RemoteError
 from backup.remote.selection import Choice
 from cluster.analysis import revision_bump
 from cluster.model.generation import RemoteBackup, Source
 from cluster.model.mode import Role
 from cluster.modes import table
-from hook.backups import related_remote
+from hook.backups import related_remote, remotes
 from hook.certificates import operator_clients
-from hook.context.settings import REMOTE
 from keeper import reporting, systemd_unit
-from machine import processes
-from relations import option_secrets
 from relations.peer.schema import PeerError
 
 if TYPE_CHECKING:
@@ -118,22 +115,10 @@ class Backups:
     @classmethod
     def from_charm(cls, charm: ops.CharmBase, node: Node, related: Choice) -> Backups:
         """Build a `Backups` from the charm's options and the S3 relation's remote, `related`."""
-        given = option_secrets.read(charm.model, charm.config, "rclone-config")
-        config = None if given is None else given.get("rclone-conf", "")
-        environment, ca = ((given or {}).get(key, "") for key in ("environment", "ca-cert"))
-        settings = node.settings
-        way = (config, settings.backup_bandwidth, environment, processes.proxies(), ca)
-        chosen = selection.choose(related, settings.backup_remote, *way)
-        second = selection.choose(selection.OFF, settings.backup_copy_remote, *way)
         model = charm.model
-        secret = option_secrets.read(model, charm.config, encryption.OPTION)
-        stored = keeper_files.SECRETS.read().remote if secret else None
-        chosen, second = selection.encrypt((chosen, second), secret, stored)
-        refused = settings.list_problems(*REMOTE.names)
-        if refused and (chosen != selection.OFF or charm.config.get("backup-remote")):
-            chosen = Choice(selection.RemoteState.INVALID, message=refused[0].cause)
-        copy = selection.choose_copy(chosen, second)
-        folder = repository.folder(model.name, model.uuid, charm.app.name, settings.cluster_name)
+        chosen, copy = remotes.choose(model, node, related)
+        name = node.settings.cluster_name
+        folder = repository.folder(model.name, model.uuid, charm.app.name, name)
         return cls(node, chosen, folder, copy)
 
     def configure_keeper(self) -> list[BackupProblem]:
@@ -193,9 +178,14 @@ class Backups:
         Commands use a new remote that failed its test only if they can read backups there, as with
         a key that allows only a restore.
         """
-        settings = self._chosen.settings
-        is_usable = settings and self._name(settings) != keeper_files.INPUTS.read().useless_remote
+        is_usable = self._chosen.settings and not self._is_useless
         return None if self.is_off or is_usable else keeper_files.SECRETS.read().remote
+
+    @property
+    def _is_useless(self) -> bool:
+        """Whether the configured remote has failed its test, and commands must not use it."""
+        settings = self._chosen.settings
+        return bool(settings and self._name(settings) == keeper_files.INPUTS.read().useless_remote)
 
     def _name(self, settings: RemoteSettings) -> str:
         return f"{settings.fingerprint} {self._folder}"
@@ -203,7 +193,7 @@ class Backups:
     @property
     def _settings(self) -> RemoteSettings | None:
         """The primary remote for commands."""
-        return self._previous or self._chosen.settings
+        return self._previous or (None if self._is_useless else self._chosen.settings)
 
     @property
     def folder(self) -> str:
@@ -256,21 +246,37 @@ class Backups:
             )
         remote = rclone.Remote(settings)
         catalog = Catalog(remote, self._folder)
+        is_slip = False
         try:
             checked = keeper_files.INPUTS.read().checked_remote
             if checked != settings.fingerprint and not self._only_reads(catalog):
                 catalog.check_passphrases(before.passphrases.keys if before else [])
+                in_use = before.key if before and before.fingerprint == checked else ""
+                if is_slip := self._is_new_slip(remote, in_use):
+                    raise RemoteError(Kind.CONFIG, _describe_slip(settings))
                 remote.check()
                 keeper_files.update(keeper_files.INPUTS, checked_remote=settings.fingerprint)
         except RemoteError as error:
             is_new = before not in (None, settings)
-            is_useless = is_new and (error.transient or catalog.read_owner() is None)
+            is_useless = is_slip or (is_new and (error.transient or catalog.read_owner() is None))
             name = self._name(settings) if is_useless else ""
             keeper_files.update(keeper_files.INPUTS, useless_remote=name)
             subject = "The new remote failed" if is_new else "Backups are not running"
             return before, BackupProblem(f"{subject}: {error}", transient=error.transient)
         keeper_files.update(keeper_files.INPUTS, useless_remote="")
         return settings, None
+
+    def _is_new_slip(self, remote: rclone.Remote, in_use: str) -> bool:
+        """Return whether the passphrase looks like a mistake, and encrypts no backups yet.
+
+        `in_use` is the key with which the keeper has written so far.
+        """
+        key = remote.settings.key
+        if key in ("", in_use) or not remote.settings.passphrases.slip:
+            return False
+        folders = filter(None, (self._folder, self.node.peers.role_record().primary))
+        listed = (remote.child(f"{each}/{listing.SNAPSHOTS}").partly().list() for each in folders)
+        return not any(entry.key == key for entries in listed for entry in entries)
 
     def _only_reads(self, catalog: Catalog) -> bool:
         """Return whether this application takes no backups, and uses another one's folder.
@@ -310,7 +316,11 @@ class Backups:
     @property
     def refusal(self) -> str:
         """Why there is no usable remote, or "" if there is one."""
-        return "" if self._settings else self._chosen.message or keeper_files.NO_REMOTE
+        if self._settings:
+            return ""
+        if refused := self._chosen.settings:  # Only a slip refuses a remote with no previous one.
+            return _describe_slip(refused)
+        return self._chosen.message or keeper_files.NO_REMOTE
 
     def secondary_remote(self) -> rclone.Remote | None:
         """Return the secondary remote, or None if there is none."""
@@ -440,6 +450,13 @@ class Backups:
             export_fingerprint=node.peers.state().get(EXPORT_KEY, ""),
             export_sequence=int(node.peers.state().get(SEQUENCE_KEY, 0)),
         )
+
+
+def _describe_slip(settings: RemoteSettings) -> str:
+    return (
+        f"the passphrase in {encryption.OPTION} is {settings.passphrases.slip}, which is easy to "
+        "guess. Give the secret the content of your file, with passphrase#file=FILE"
+    )
 
 
 def _has_backup(remote: rclone.Remote, detail: RemoteBackup) -> bool:

@@ -116,6 +116,8 @@ def _list_idle_others(settings: Settings, deployment: Deployment) -> Iterator[_I
         )
     if "etcd-client" not in related:
         yield ("shared-prefixes",), "until you integrate an application with etcd-client"
+    if not settings.standby:
+        yield ("drill",), f"without standby-of. {reset}"
     if deployment.began_empty:
         yield (
             ("take-over", "take-over-credentials", "standby-of"),

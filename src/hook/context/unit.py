@@ -84,6 +84,7 @@ class Node(msgspec.Struct, frozen=True, dict=True):
 
     Attributes:
         options: the charm's options as configured, before they are parsed.
+        inherited: those of `options` that come from an export; see `inheritance`.
         external_ca: an external CA signs the server certificate.
         event: the event of this hook, or None in an action.
         storage: attached storage that the data had not moved to when the hook began.
@@ -98,6 +99,7 @@ class Node(msgspec.Struct, frozen=True, dict=True):
     external_ca: bool = False
     event: ops.EventBase | None = None
     storage: pathlib.Path | None = None
+    inherited: Raw = msgspec.field(default_factory=dict[str, Any])
 
     @property
     def application(self) -> str:

@@ -1,4 +1,8 @@
-"""The export: what a standby needs to verify its primary's backups and to serve its clients."""
+"""The export: all that a new application needs to take the place of this one.
+
+That application is a standby until it is promoted. With the export it finds and decrypts the
+primary's backups, verifies them, and serves the primary's clients.
+"""
 
 from __future__ import annotations
 
@@ -17,14 +21,18 @@ import errors
 import records
 from backup import keeper_files
 from backup.catalog.signing import Keys
+from backup.remote.error_map import RemoteError
 from backup.standby import credentials, updates
 from backup.standby.credentials import Primary
 from backup.standby.updates import Update
 from hook.access import record as access_record
+from hook.backups.remotes import Remotes
 from hook.certificates import old_ca, operator_clients
+from hook.context import inheritance
 from relations import option_secrets
 from tls import issued, revocation
 from tls.ca import ClusterCAs
+from values.options import Raw, Value
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -33,19 +41,25 @@ if TYPE_CHECKING:
     from relations.peer.relation import Peers
 
 OPTION = "standby-of"
-SECRET = "standby-export"  # noqa: S105 - the label of the primary's secret
+SECRET = "export"  # noqa: S105 - the label of the primary's secret
+OLD_SECRET = "standby-export"  # noqa: S105
+"""Its label up to release 2.0. Others may have been granted that, so it never gets `remotes`."""
 _TEXT = re.compile(r"etcd-export-[12]:([A-Za-z0-9_=-]+)")
 _MAX_BYTES = 16 << 20
 MAX_LENGTH = 5000
 """The most characters in an export.
 
-Juju before July 2025 limits a secret's value to 8 KiB. That must hold the Base64 form of the
+Juju before 3.6.9 limits a secret's value to 8 KiB. That must hold the Base64 form of the
 export, and of the text that `juju show-secret` prints around it.
 """
 
 
 class ExportError(errors.Error):
     """The option `standby-of` names no usable export."""
+
+
+class NotGrantedError(ExportError):
+    """The secret in `standby-of` cannot be read. Juju sends no event when it is granted."""
 
 
 class Export(records.Redacted, frozen=True):
@@ -65,9 +79,12 @@ class Export(records.Redacted, frozen=True):
         old_ca: the CA of a cluster that it took over, while it trusts that; see `old_ca.export`.
         sequence: see `Update`. It is 0 from a charm that writes no updates.
         partial: the records of clients and the old CA did not fit, and are only in the update.
+        options: its options that differ from their defaults.
+        remotes: its remotes and passphrases. An export up to release 2.0 lacks them, and so does
+            every update.
     """
 
-    REDACTED = ("keys", "client_ca", "passwords", "old_ca")
+    REDACTED = ("keys", "client_ca", "passwords", "old_ca", "options", "remotes")
 
     folder: str
     interval: float
@@ -82,6 +99,8 @@ class Export(records.Redacted, frozen=True):
     old_ca: dict[str, str] = msgspec.field(default_factory=dict[str, str])
     sequence: int = 0
     partial: bool = False
+    options: Raw = msgspec.field(default_factory=dict[str, Value])
+    remotes: Remotes | None = None
 
     @property
     def ca_keys(self) -> dict[str, str]:
@@ -104,9 +123,10 @@ class Export(records.Redacted, frozen=True):
 
     @property
     def fingerprint(self) -> str:
-        """A hash that changes with the content, and reveals nothing of it."""
+        """A hash that changes with the content of an update, and reveals nothing of it."""
         # Earlier charm revisions lack these fields, and must arrive at the same hash.
-        later = ("sequence", "partial", *(() if self.old_ca else ("old_ca",)))
+        unused = (name for name in ("old_ca", "options") if not getattr(self, name))
+        later = ("sequence", "partial", "remotes", *unused)
         content = {k: v for k, v in structs.asdict(self).items() if k not in later}
         return hashlib.sha256(msgspec.json.encode(content, order="sorted")).hexdigest()[:16]
 
@@ -148,13 +168,13 @@ class Export(records.Redacted, frozen=True):
             content = unpacker.decompress(base64.urlsafe_b64decode(found[1]), _MAX_BYTES)
             if unpacker.eof:
                 return msgspec.json.decode(content, type=cls)
-        except (ValueError, zlib.error, msgspec.DecodeError):
+        except (ValueError, zlib.error, msgspec.DecodeError, RemoteError):
             pass  # The error's text could quote a secret.
         raise ValueError("its export is incomplete or damaged")
 
 
 def build(model: ops.Model, node: Node, folder: str) -> Export:
-    """On the leader of a primary, return what an export holds now."""
+    """On the leader of a primary, return what an export holds now, except for its remotes."""
     peers = node.peers
     record = access_record.read_record(node.peers)
     authorities = peers.require_authorities()
@@ -170,6 +190,7 @@ def build(model: ops.Model, node: Node, folder: str) -> Export:
         released=dict(record.released),
         common_name=access_record.original_name(peers),
         old_ca=old_ca.export(model, node),
+        options=inheritance.select_for_export(node.settings.raw),
     )
 
 
@@ -188,7 +209,7 @@ def read(model: ops.Model, node: Node) -> Export:
         )
     if not (content := option_secrets.read(model, node.options, OPTION)):
         grant = f"juju grant-secret {uri} {node.application}"
-        raise ExportError(f"the secret in {OPTION} cannot be read. Run `{grant}`")
+        raise NotGrantedError(f"the secret in {OPTION} cannot be read. Run `{grant}`")
     try:
         found = Export.from_text("\n".join(content.values()))
     except ValueError as error:
@@ -252,14 +273,15 @@ def adopt(node: Node, export: Export, users: Iterable[str]) -> None:
 #
 # That key itself is never in an update. A scheduled renewal keeps it. `rotate-ca` replaces it,
 # often because it has leaked, and the holder of an old export must not be able to learn the new
-# key.
+# key. The same goes for the passphrases and the credentials of the remotes.
 
 
 def to_update(current: Export) -> Update:
     """Return the update for a primary's complete, current export."""
     hashes = {key: digest for digest, key in current.ca_keys.items()}
     keyless = {field: hashes.get(text, text) for field, text in current.client_ca.items()}
-    clients = msgspec.json.encode(structs.replace(current, client_ca=keyless, revoked=""))
+    public = structs.replace(current, client_ca=keyless, revoked="", remotes=None)
+    clients = msgspec.json.encode(public)
     return Update(
         sequence=current.sequence,
         export=current.fingerprint,
@@ -287,6 +309,7 @@ def apply_update(export: Export, update: Update | None) -> Export:
         merged,
         folder=export.folder,
         keys=export.keys.extended(update.keys),
+        remotes=export.remotes,
         client_ca=client_ca,
         revoked=revocation.to_text(revocation.latest(before | since)),
     )

@@ -5,7 +5,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from backup.standby import credentials
-from hook.standby import export
+from cluster.model.mode import Stage
+from hook.backups import remotes
+from hook.standby import export, inheriting
 
 if TYPE_CHECKING:
     import ops
@@ -14,6 +16,8 @@ if TYPE_CHECKING:
     from hook.context.unit import PreparedNode
     from relations.peer.relation import Peers
 
+_GRANT_POLL = 10.0  # seconds
+
 
 def follow_primary(model: ops.Model, node: PreparedNode, backups: Backups) -> str:
     """Configure the keeper to follow the primary. Return what blocks the standby, or ""."""
@@ -21,15 +25,25 @@ def follow_primary(model: ops.Model, node: PreparedNode, backups: Backups) -> st
         node.root.ensure()  # The keeper's sandbox can write there only if it exists at its start.
     _record_role(node.peers, export.followed_folder(node.peers))
     try:
-        primary = export.read(model, node).primary
+        found = export.read(model, node)
     except export.ExportError as error:  # The keeper continues with the previous export.
+        if isinstance(error, export.NotGrantedError) and credentials.read() is None:
+            node.schedule_reconcile(_GRANT_POLL)
         return str(error)
+    primary = found.primary
     _record_role(node.peers, primary.folder)
 
     if export.followed_folder(node.peers):  # No mirror may exist before the role is stored.
         credentials.write(primary)
     elif disks := [unit.name for unit in node.peers.units() if unit.token]:
         return f"{disks[0]} has the data of a cluster. Remove that unit, or reset {export.OPTION}"
+
+    may_change = node.peers.is_leader() and node.mode.stage is Stage.STANDBY
+    if may_change and inheriting.inherit(node.peers, found, is_drill=node.settings.drill):
+        node.schedule_reconcile_exactly(0)  # Juju sends the leader no event for its own write.
+        return ""
+    if backups.refusal and found.remotes and not node.peers.state().get(remotes.INHERITED):
+        return ""  # The leader has yet to read the export.
     return backups.refusal
 
 

@@ -10,11 +10,13 @@ from msgspec import structs
 from backup import keeper_files
 from backup.standby import updates
 from hook.backups.manager import EXPORT_KEY, SEQUENCE_KEY
-from hook.standby import export
+from hook.backups.remotes import Remotes
+from hook.standby import export, kept_export
 
 if TYPE_CHECKING:
     import ops
 
+    from hook.backups.manager import Backups
     from hook.context.unit import Node
     from hook.standby.export import Export
 
@@ -24,7 +26,7 @@ def record_export(model: ops.Model, node: Node, folder: str) -> Export:
     current = export.build(model, node, folder)
     state = node.peers.state()
     record = node.peers.role_record()
-    if not record.folders and (earlier := node.peers.secret(export.SECRET)):
+    if not record.folders and (earlier := node.peers.secret(export.OLD_SECRET)):
         # An earlier charm revision made this export, maybe before `cluster-name` changed.
         record = record.export(export.Export.from_text(earlier["export"]).folder)
     node.peers.set_role_record(record.export(folder))
@@ -37,8 +39,16 @@ def record_export(model: ops.Model, node: Node, folder: str) -> Export:
     return structs.replace(current, sequence=sequence)
 
 
-def write_update(model: ops.Model, node: Node, folder: str) -> None:
-    """On the leader of a primary, write the update.
+def read_remotes(backups: Backups) -> Remotes:
+    """Return the remotes in force. Raise `errors.BackupError` if there are none."""
+    copy = backups.secondary_remote()
+    return Remotes.from_settings(backups.remote().settings, copy.settings if copy else None)
+
+
+def write_update(
+    model: ops.Model, node: Node, folder: str, remotes: Remotes | None = None
+) -> None:
+    """On the leader of a primary, write the update, and check that the export would still do.
 
     Raises:
         OSError: the file cannot be written.
@@ -46,6 +56,8 @@ def write_update(model: ops.Model, node: Node, folder: str) -> None:
     current = record_export(model, node, folder)
     if not current.keys:
         return  # Juju cannot find their secret now.
+    if remotes:
+        kept_export.compare(node.peers, kept_export.Contents.from_export(current, remotes))
     written = updates.parse(keeper_files.SECRETS.read().standby_update, current.keys)
     if not written or (written.sequence, written.export) != (
         current.sequence,

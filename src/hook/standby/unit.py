@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import time
 from typing import TYPE_CHECKING
 
@@ -10,6 +11,7 @@ from backup.standby import credentials
 from backup.standby import status as standby_status
 from backup.standby.status import StandbyStatus
 from hook.backups.manager import EXPORT_KEY, BackupProblem
+from hook.context import inheritance
 from machine import files
 
 if TYPE_CHECKING:
@@ -32,7 +34,8 @@ def configure(model: ops.Model, node: PreparedNode, backups: Backups) -> BackupP
     if node.peers.is_leader() and node.peers.state().get(EXPORT_KEY):
         from hook.standby import publishing
 
-        publishing.write_update(model, node, backups.folder)
+        in_force = None if backups.refusal else publishing.read_remotes(backups)
+        publishing.write_update(model, node, backups.folder, in_force)
     else:
         keeper_files.update(keeper_files.SECRETS, standby_update=b"")
     if node.runs("follow_primary"):
@@ -40,9 +43,17 @@ def configure(model: ops.Model, node: PreparedNode, backups: Backups) -> BackupP
 
         problem = following.follow_primary(model, node, backups)
         return BackupProblem(f"Standby: {problem}", reason=BLOCKED) if problem else None
+    _forget_overruled_options(node)
     if _serves_restored_cluster(node):
         _remove_standby_files(backups)
     return None
+
+
+def _forget_overruled_options(node: Node) -> None:
+    """On the leader, drop each inherited option that the operator has set, so a reset works."""
+    if inheritance.KEY in node.peers.state() and node.peers.is_leader():
+        text = json.dumps(dict(node.inherited), sort_keys=True) if node.inherited else ""
+        node.peers.set_state(inheritance.KEY, text)
 
 
 def _serves_restored_cluster(node: Node) -> bool:

@@ -87,7 +87,7 @@ class PrimaryLink:
         state = config.export_fingerprint, config.token, config.highest_revision
         for folder in reversed(record.folders):
             moved_to = config.folder * (folder != config.folder)
-            place = remote.location + folder
+            place = remote.settings.fingerprint + folder  # A new passphrase is a new place.
             notice = Notice(*state, config.export_sequence, moved_to, record.dismissed)
             written, at = self._written.get(place, (None, 0.0))
             if written != notice or time.monotonic() > at:
@@ -128,7 +128,7 @@ class UpdatePublisher:
 
     def __init__(self) -> None:
         self._order_checked_at = -math.inf
-        self._sent: dict[str, tuple[bytes, float]] = {}  # by location: content, and the next check
+        self._sent: dict[str, tuple[bytes, float]] = {}  # by remote: content, and the next check
 
     def publish(self, inputs: keeper_files.Inputs) -> None:
         """Upload the update if it has changed, or a check is due.
@@ -148,20 +148,21 @@ class UpdatePublisher:
             return
         forbidden = None
         for folder in (remote.child(config.folder) for remote in remotes if remote):
-            sent, due = self._sent.get(folder.location, (b"", 0.0))
+            place = folder.settings.fingerprint
+            sent, due = self._sent.get(place, (b"", 0.0))
             if sent == data and time.monotonic() < due:
                 continue
             if (update := updates.parse(data, keys)) is None:
                 return  # The next hook writes the update again.
             try:
                 updates.upload(folder, update)
-                self._sent[folder.location] = data, time.monotonic() + _RECHECK
+                self._sent[place] = data, time.monotonic() + _RECHECK
             except RemoteError as error:
                 log.warning("Cannot upload the update for the standby: %s", error)
                 if error.protected:
                     forbidden = error
                 else:
-                    self._sent[folder.location] = data, time.monotonic() + _RETRY
+                    self._sent[place] = data, time.monotonic() + _RETRY
         if forbidden:
             raise forbidden
 

@@ -56,7 +56,7 @@ def test_plain_rclone_decrypts_a_backup_by_the_manual(etcd, s3, s3_server, bucke
         time.sleep(1)  # IDs have whole seconds.
     revision = write(etcd)
     manifest = single_backup.take(etcd, remote, tmp_path)
-    (tmp_path / "passphrase.txt").write_text(f"{NEW}\n")
+    (tmp_path / "passphrase.txt").write_text(f"\r\n\ufeff {NEW}\u00a0\r\n\r\n")
     (tmp_path / "rclone.conf").write_text(s3.settings.config.replace("[s3]", "[store]"))
     (tmp_path / "ca.pem").write_text(s3_server.ca)
     commands = re.findall(r"(?s)```bash\n(export RCLONE.*?)```", GUIDE.read_text())[0]

@@ -58,7 +58,6 @@ def test_plain_snapshot_gets_no_note(verify):
         (b"\x8c\x0d\x04\x09\x03\x02", "encrypted with GPG"),
         (b"\x85\x01\x8c\x03\x11", "encrypted with GPG"),
         (b"Salted__12345678", "encrypted with OpenSSL"),
-        (b"RCLONE\0\0nonce", "crypt remote"),
         (b'<?xml version="1.0"?><Error>', "download failed"),
         (b'{\n "id": "x"}', "manifest"),
         (b"hello", "not an etcd snapshot"),

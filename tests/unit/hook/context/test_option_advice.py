@@ -77,6 +77,7 @@ IDLE_ALONE = {
     "take-over": ("10.0.0.1", {}, {"began_empty": False}),
     "take-over-credentials": ("secret:a", {}, {"began_empty": False}),
     "standby-of": ("secret:a", {}, {"began_empty": False}),
+    "drill": (True, {"standby-of": "secret:a"}, {"began_empty": False}),
     "channel": ("3.4/stable", {"channel": "auto"}, {}),
 }
 
