@@ -5,7 +5,7 @@ module "etcd" {
   base               = var.etcd.base
   channel            = var.etcd.channel
   charm_name         = var.etcd.charm_name
-  config             = var.etcd.config
+  config             = merge(local.encryption, var.etcd.config)
   constraints        = var.etcd.constraints
   endpoint_bindings  = var.etcd.endpoint_bindings
   expose             = var.etcd.expose
@@ -96,7 +96,32 @@ resource "juju_access_secret" "s3" {
   secret_id    = juju_secret.s3[0].secret_id
 }
 
+resource "juju_secret" "passphrase" {
+  count      = local.encrypts ? 1 : 0
+  model_uuid = var.model_uuid
+  name       = "${coalesce(var.etcd.app_name, "etcd")}-passphrase"
+  value      = { for field, text in var.backup_passphrase : field => text if text != "" }
+
+  lifecycle {
+    precondition {
+      condition     = var.backup_passphrase != null
+      error_message = "Set backup_passphrase, which encrypts the backups. To store them in clear text, set it to { passphrase = \"off\" }."
+    }
+  }
+}
+
+resource "juju_access_secret" "passphrase" {
+  count        = local.encrypts ? 1 : 0
+  model_uuid   = var.model_uuid
+  applications = [module.etcd.application.name]
+  secret_id    = juju_secret.passphrase[0].secret_id
+}
+
 locals {
+  # An option in var.etcd.config can name a secret that is managed elsewhere.
+  encrypts   = var.s3.enabled && lookup(coalesce(var.etcd.config, {}), "backup-passphrase", "") == ""
+  encryption = { for secret in juju_secret.passphrase : "backup-passphrase" => "secret:${secret.secret_id}" }
+
   # For each endpoint of etcd, the application that it is integrated with and that one's endpoint.
   integrations = merge(
     { for app in juju_application.ca : "certificates" => { name = app.name, endpoint = "certificates" } },

@@ -1,3 +1,13 @@
+variable "backup_passphrase" {
+  description = "The passphrase that encrypts the backups, and any previous ones, one per line. They are stored in a Juju secret, and in Terraform's state."
+  type = object({
+    passphrase = string
+    previous   = optional(string, "")
+  })
+  default   = null
+  sensitive = true
+}
+
 variable "ca" {
   description = "The CA that signs the server certificates. If it is disabled, the cluster's own CA signs them."
   type = object({

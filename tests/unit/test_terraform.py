@@ -87,12 +87,12 @@ def test_validations_match_the_metadata():
 
 
 def test_product_module_passes_on_every_input():
-    passed = re.findall(r"^  (\w+) += var\.", blocks(PRODUCT, "module")["etcd"], re.M)
+    passed = re.findall(r"^  (\w+) += .*\bvar\.", blocks(PRODUCT, "module")["etcd"], re.M)
     assert passed == list(blocks(CHARM, "variable"))
 
 
 def test_product_module_integrates_all_required_endpoints():
-    integrated = re.findall(r'"([a-z0-9-]+)" =>', (PRODUCT / "main.tf").read_text())
+    integrated = re.findall(r'"([a-z0-9-]+)" => {', (PRODUCT / "main.tf").read_text())
     assert set(integrated) == {*METADATA["requires"], "cos-agent"}
 
 
@@ -159,6 +159,31 @@ def test_valid_inputs_are_accepted(module, values, tmp_path):
 )
 def test_invalid_inputs_are_rejected(module, values, tmp_path):
     assert "Invalid value for variable" in plan_variables(module, tmp_path, values).stderr
+
+
+@needs_tofu
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("values", "expected"),
+    [
+        ({"backup_passphrase": {"passphrase": "a long pass phrase"}}, "secret:made"),
+        ({"etcd": {"charm_name": "a", "config": {"backup-passphrase": "secret:a"}}}, "secret:a"),
+        ({"s3": {"enabled": False}}, '"none"'),
+        ({}, "Set backup_passphrase"),
+    ],
+)
+def test_product_module_encrypts_by_default(values, expected, tmp_path):
+    """`terraform_data` stands in for the secret, whose provider needs a controller."""
+    main = (PRODUCT / "main.tf").read_text()
+    secret = re.findall(r'(?ms)^resource "juju_secret" "passphrase" {.*?^}', main)[0]
+    secret = re.sub(r"(?m)^  (model_uuid|name) .*", "", secret).replace("  value ", "  input ")
+    local = "\n".join(re.findall(r"(?m)^  encrypt\w+ += .*", main))
+    config = re.findall(r"config += (merge\(local.*)", main)[0]
+    output = f'output "option" {{ value = lookup({config}, "backup-passphrase", "none") }}'
+    text = f"{secret}\nlocals {{\n{local}\n}}\n{output}\n".replace("${secret.secret_id}", "made")
+    (tmp_path / "main.tf").write_text(text.replace("juju_secret", "terraform_data"))
+    result = plan_variables(PRODUCT, tmp_path, {"s3": {"config": {"bucket": "b"}}, **values})
+    assert expected in result.stdout + result.stderr
 
 
 @needs_tofu

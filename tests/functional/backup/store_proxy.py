@@ -50,9 +50,18 @@ class StoreProxy:
         google: `Accept-Encoding` is rewritten before the signature is checked, as Google does.
         archived: a pattern for the keys that are in Glacier: they are listed, but cannot be read.
         write_once: no object can be overwritten or deleted, as under Google's retention policies.
+        needs_md5: an upload without a checksum is rejected, as on AWS with Object Lock.
+        hides_missing: a missing object gives 403, as on Ceph with a key for only one prefix.
     """
 
-    def __init__(self, behind: int, authority: signing.Authority) -> None:
+    def __init__(
+        self,
+        behind: int,
+        authority: signing.Authority,
+        address: tuple[str, int] = ("127.0.0.1", 0),
+        *,
+        tls_behind: bool = True,
+    ) -> None:
         self.behind = behind
         self.etags = False
         self.refusals: list[Refusal] = []
@@ -63,15 +72,18 @@ class StoreProxy:
         self.google = False
         self.archived = ""
         self.write_once = False
+        self.needs_md5 = False
+        self.hides_missing = False
+        self._tls_behind = tls_behind
         self._written: set[str] = set()
         self._real: dict[str, str] = {}
         self.ca = authority.pem.read_text()
         self._trust = ssl.create_default_context(cadata=self.ca)
-        pair = authority.issue("store-proxy")
+        pair = authority.issue("store-proxy", address[0])
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.load_cert_chain(pair.cert, pair.key)
         self._server = http.server.ThreadingHTTPServer(
-            ("127.0.0.1", 0), type("Handler", (_Handler,), {"proxy": self})
+            address, type("Handler", (_Handler,), {"proxy": self})
         )
         self._server.daemon_threads = True
         self._server.socket = context.wrap_socket(
@@ -115,8 +127,11 @@ class StoreProxy:
     def ask(
         self, method: str, path: str, headers: dict[str, str], body: bytes
     ) -> tuple[int, list[tuple[str, str]], bytes]:
-        connection = http.client.HTTPSConnection(
-            "127.0.0.1", self.behind, timeout=30, context=self._trust
+        address = "127.0.0.1", self.behind
+        connection = (
+            http.client.HTTPSConnection(*address, timeout=30, context=self._trust)
+            if self._tls_behind
+            else http.client.HTTPConnection(*address, timeout=120)
         )
         with contextlib.closing(connection):
             connection.putrequest(method, path, skip_host=True, skip_accept_encoding=True)
@@ -178,15 +193,17 @@ class _Handler(http.server.BaseHTTPRequestHandler):
         if self.command == "PUT":
             self.proxy.seen.append({k.lower(): v for k, v in headers.items()})
         refused = self.proxy.refusal(self.command, self.path)
-        if refused:
-            text = _ERROR.format(code=refused.code, message=refused.message).encode()
-            self._answer(refused.status, [("Content-Type", "application/xml")], text)
+        if refused := refused or self._check_md5():
+            self._refuse(refused)
             return
         if self.command == "POST":
             body = self.proxy.restored(body)
         if self.proxy.google and "Accept-Encoding" in headers:
             headers["Accept-Encoding"] += ",gzip(gfe)"
         status, given, body = self.proxy.ask(self.command, self.path, headers, body)
+        if self.proxy.hides_missing and status == 404 and self._names_object():
+            self._refuse(Refusal(self.command, 403, "AccessDenied"))
+            return
         if self.proxy.versioned and self.command in ("PUT", "POST"):
             given.append(("x-amz-version-id", "version-1"))
         told = [(n, self.proxy.altered(n, v)) for n, v in given if n.lower() not in _HOP]
@@ -196,6 +213,21 @@ class _Handler(http.server.BaseHTTPRequestHandler):
             return
         kind = next((v for n, v in given if n.lower() == "content-type"), "")
         self._answer(status, told, self.proxy.listed(body) if "xml" in kind else body)
+
+    def _names_object(self) -> bool:
+        return "/" in self.path.partition("?")[0].strip("/")
+
+    def _check_md5(self) -> Refusal | None:
+        checksums = ("Content-MD5", "x-amz-sdk-checksum-algorithm", "x-amz-copy-source")
+        is_upload = self.command == "PUT" and self._names_object()
+        if self.proxy.needs_md5 and is_upload and not any(map(self.headers.get, checksums)):
+            message = "Content-MD5 is required for Put Object requests with Object Lock parameters"
+            return Refusal("PUT", 400, "InvalidRequest", message)
+        return None
+
+    def _refuse(self, refusal: Refusal) -> None:
+        text = _ERROR.format(code=refusal.code, message=refusal.message).encode()
+        self._answer(refusal.status, [("Content-Type", "application/xml")], text)
 
     def _answer(self, status: int, headers: list[tuple[str, str]], body: bytes | None) -> None:
         self.send_response_only(status)

@@ -166,6 +166,25 @@ def test_bucket_with_kms_and_object_lock_accepts_uploads(odd, bucket, scratch):
     assert all("content-md5" in headers for headers in odd.seen)
 
 
+@pytest.mark.slow
+def test_store_that_hides_missing_objects_accepts_every_upload(odd, bucket, scratch):
+    odd.hides_missing = odd.etags = odd.needs_md5 = True
+    remote = parts.with_passphrase(reach(odd, bucket).child("folder"), NEW)
+    assert remote.check() == ""
+    (scratch / "file").write_bytes(VALUE)
+    remote.put(scratch / "file", "one/file")
+    remote.child("all").put_all(["file"], scratch)
+    uploads = daemon.Daemon(remote.settings, scratch)
+    try:
+        assert uploads.upload("file", "daemon/file")
+    finally:
+        uploads.close()
+    names = ["all/file", "daemon/file", "one/file"]
+    assert [each.name for each in remote.list()] == names
+    assert [remote.get_bytes(name) for name in names] == [VALUE] * 3
+    assert failure(remote.get_bytes, "one/missing").kind is Kind.NOT_FOUND
+
+
 def own_crypt(s3: rclone.Remote, password: str, options: str = "") -> rclone.Remote:
     """Return the folder `backups` of a hand-written crypt remote."""
     command = [parts.modern_rclone(), "obscure", password]

@@ -3,6 +3,7 @@
 import time
 
 import archive_site
+import backup_parts as parts
 import pytest
 
 import errors
@@ -160,3 +161,19 @@ def test_promoted_member_accepts_the_same_clients_as_the_primary(sites, tmp_path
         assert can_write("old") and not can_write("late")
     finally:
         member.stop()
+
+
+@pytest.mark.parametrize("previous", ["the first passphrase", ""], ids=["kept", "dropped"])
+def test_new_passphrase_alone_reads_the_update(sites, previous):
+    def use(passphrase: str, earlier: str = ""):
+        remote = parts.with_passphrase(sites.site.remote, passphrase, earlier)
+        keeper_config.write_secrets(sites.site.folder, remote=remote.settings)
+        return remote
+
+    sites.site.remote = use("the first passphrase")
+    sites.publish()
+    use("the second passphrase", previous)
+    sites.publisher.publish(sites.inputs)
+    folder = use("the second passphrase").child(archive_site.FOLDER)
+    current = sites.primary.current()
+    assert updates.download(folder, current.keys).sequence == current.sequence

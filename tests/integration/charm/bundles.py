@@ -1,6 +1,7 @@
 """Deploy the repository's bundle, with test charms instead of the charms from Charmhub."""
 
 import pathlib
+import shutil
 import subprocess
 import sys
 from typing import TYPE_CHECKING, Any
@@ -44,5 +45,7 @@ def deploy(
     changed = {name: {"channel": "", **each} for name, each in (easyrsa | applications).items()}
     overrides = {"applications": changed, "relations": list(relations)}
     local.write_text(yaml.safe_dump(overrides))
-    overlays = ("--overlay", str(ROOT / "overlays" / overlay), "--overlay", str(local))
+    # An overlay may include a file from the folder above it, which the caller has written.
+    copied = shutil.copytree(ROOT / "overlays", folder / "overlays") / overlay
+    overlays = ("--overlay", str(copied), "--overlay", str(local))
     juju.cli("deploy", str(ROOT / "bundle.yaml"), *overlays)

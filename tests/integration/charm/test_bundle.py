@@ -34,13 +34,16 @@ def test_bundle_takes_backups_and_serves_classic_users(juju, etcd_charm, tmp_pat
         "s3-integrator": {**store, "to": ["easyrsa/0"]},
         CLIENT: {"charm": bundles.pack("consumer", tmp_path), "num_units": 1, "to": ["easyrsa/0"]},
     }
+    secret = juju.add_secret("etcd-passphrase", {"passphrase": "a long pass phrase"})
+    (tmp_path / "passphrase-secret.txt").write_text(str(secret))
     bundles.deploy(juju, tmp_path, "backups.yaml", applications, [["etcd:db", f"{CLIENT}:db"]])
+    juju.grant_secret(secret, "etcd")
     cluster = Cluster(juju).wait_healthy(1)
     own_ca = cluster.shell("etcd/0", ISSUER.format("client"))
     eventually(lambda: cluster.shell("etcd/0", ISSUER.format("server")) != own_ca, timeout=300)
     listing = "etcd-admin backup list -o json"
     eventually(lambda: '"id"' in cluster.shell("etcd/0", listing, ok=False), every=5)
-    assert cluster.shell("s3-integrator/0", "find /srv/s3/data/etcd-backups -type f")
+    assert cluster.shell("s3-integrator/0", "find /srv/s3/data/etcd-backups -name '*.db*.bin'")
     assert juju.config("etcd")["archive"] is True
     Cluster(juju, CLIENT).says(f"{CLIENT}/0", "Using the settings of etcd/0")
 

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import base64
+import random
+
 import pytest
 
 from backup.remote import encryption, selection, settings
@@ -53,6 +56,26 @@ def test_unusable_secret_is_rejected_without_quoting_it(fields):
     with pytest.raises(RemoteError, match="backup-passphrase") as caught:
         encryption.read_secret(fields)
     assert "horse" not in str(caught.value)
+
+
+@pytest.mark.parametrize(
+    "typed",
+    [
+        *("passphrase.txt", "'passphrase.txt'", "My Secrets/etcd.KEY", "secrets/passphrase"),
+        *("/home/Ana/passphrase", "~/Vault/etcd-2", "./the-Passphrase", r"C:\Users\ana\etcd"),
+        *("$(cat passphrase)", "`cat passphrase`", "${ETCD_PASSPHRASE}", "$ETCD_PASSPHRASE"),
+        *("$HOME/Passphrase", "{{ etcd_passphrase }}", "secret:cvh7kruupa1s46bqvuig"),
+    ],
+)
+def test_slip_is_recognised(typed):
+    assert encryption.Passphrases("key", (("key", typed),)).slip
+
+
+def test_real_passphrase_is_no_slip():
+    generator = random.Random(1)
+    made = (base64.b64encode(generator.randbytes(24)).decode() for _ in range(20_000))
+    for text in (TEXT, "$Tr0ng-and-long", "either/or, and 3.14", *made):
+        assert not encryption.Passphrases("key", (("key", text),)).slip, text
 
 
 def test_relation_and_second_remote_are_encrypted():

@@ -1,0 +1,207 @@
+"""One export gives a new application its remotes, passphrases and options."""
+
+from __future__ import annotations
+
+import pathlib
+import types
+
+import pytest
+import yaml
+
+from backup import keeper_files
+from backup.remote import selection, settings
+from backup.remote.selection import Choice, RemoteState
+from backup.standby import updates
+from cluster.model.generation import Generation, Source
+from hook.backups import remotes
+from hook.backups.remotes import Remotes
+from hook.context import inheritance, resolution
+from hook.standby import export as exports
+from hook.standby import inheriting, kept_export, publishing
+from hook.standby.export import Export
+from support import standby_app, state_files
+from support.any_record import replace
+from tls.ca import CA
+
+CONFIG = pathlib.Path(__file__).parents[3] / "config.yaml"
+DECLARED = yaml.safe_load(CONFIG.read_text())["options"]
+DEFAULTS = {name: each["default"] for name, each in DECLARED.items() if "default" in each}
+STORE = "[store]\ntype = s3\naccess_key_id = KEY\nsecret_access_key = {}\n"
+FAR = "[far]\ntype = sftp\nhost = far\n"
+PASSPHRASE = "the first passphrase"
+STORE_CA = CA.create("store").ca.decode()
+PRODUCTION = {
+    "backup-remote": "store:bucket/etcd",
+    "backup-copy-remote": "far:copies",
+    "cluster-name": "production",
+    "quota-backend-bytes": 1 << 34,
+    "authentication": True,
+    "client-address": "etcd.example.com",
+    "rclone-config": {"rclone-conf": STORE.format("first-secret") + FAR, "ca-cert": STORE_CA},
+    "backup-passphrase": {"passphrase": PASSPHRASE},
+}
+RELATED = Choice(RemoteState.READY, settings.from_s3(settings.S3Settings("b", "a", "related")))
+
+
+class Site(standby_app.Application):
+    """An application with options. A dictionary stands for the content of a secret."""
+
+    def configure(self, options: dict, related: Choice = selection.OFF) -> Site:
+        """Do what a hook does with the options."""
+        secrets = {name: value for name, value in options.items() if isinstance(value, dict)}
+        self.model.get_secret = lambda **by: types.SimpleNamespace(
+            get_content=lambda **_: secrets[by["id"]]
+        )
+        self.given = DEFAULTS | options | {name: name for name in secrets}
+        self.node.inherited = inheritance.select_applicable(
+            inheritance.read(self.peers.state()), self.given, has_relation=related is RELATED
+        )
+        self.node.options = {**self.given, **self.node.inherited}
+        self.node.state.settings = resolution.resolve(self.node.options, {}, (), "etcd")
+        remotes.record_encryption(self.model, self.node)
+        self.first, self.second = remotes.choose(self.model, self.node, related)
+        return self
+
+    @property
+    def remotes(self) -> Remotes:
+        return Remotes.from_settings(self.first.settings, self.second.settings)
+
+    def save(self) -> Export:
+        current = self.current()
+        kept_export.record(self.peers, kept_export.Contents.from_export(current, self.remotes))
+        return Export.from_text(replace(current, remotes=self.remotes).bounded().to_text())
+
+    def advice(self) -> str:
+        keeper_files.update(keeper_files.SECRETS, remote=self.first.settings)
+        if self.peers.state().get(kept_export.CONTENTS_KEY):
+            publishing.write_update(self.model, self.node, standby_app.FOLDER, self.remotes)
+        return kept_export.advise(self.node).message
+
+
+@pytest.fixture
+def primary(tmp_path, monkeypatch) -> Site:
+    state_files.redirect(monkeypatch, tmp_path, keeper_files.SECRETS)
+    site = Site(tmp_path / "first")
+    site.peers.generation = lambda: Generation(1, "token", Source.NEW, (), confirmed=True)
+    return site.configure(PRODUCTION)
+
+
+@pytest.fixture
+def heir(tmp_path):
+    def deploy(export: Export, *, is_drill: bool = False) -> Site:
+        site = Site(tmp_path / "second")
+        inheriting.inherit(site.peers, export, is_drill=is_drill)
+        return site.configure({})
+
+    return deploy
+
+
+def test_export_alone_gives_the_remotes_and_options(primary, heir):
+    new = heir(primary.save())
+    assert (new.first, new.second) == (primary.first, primary.second)
+    assert new.first.settings.key and new.first.settings.extra_ca
+    assert (new.node.settings.quota_bytes, new.node.settings.authentication) == (1 << 34, True)
+    assert new.node.settings.cluster_name.startswith(f"{standby_app.FOLDER}-")
+    assert not new.node.settings.problems
+
+
+def test_defaults_are_not_exported(primary):
+    assert primary.configure({"paused": True}).current().options == {}
+
+
+def test_export_with_a_private_ca_fits_a_small_secret(primary):
+    assert len(primary.save().to_text()) <= exports.MAX_LENGTH
+
+
+def test_remote_of_a_relation_is_inherited_until_one_is_related(primary, heir):
+    primary.configure({"backup-passphrase": {"passphrase": PASSPHRASE}}, RELATED)
+    new = heir(primary.save())
+    assert new.first == primary.first
+    assert new.configure({}, RELATED).first == primary.first
+    assert "backup-remote" not in new.node.inherited
+
+
+def test_operator_overrules_the_export(primary, heir):
+    new = heir(primary.save()).configure(
+        {
+            "quota-backend-bytes": 1 << 35,
+            "rclone-config": {"rclone-conf": STORE.format("second-secret")},
+            "backup-passphrase": {"passphrase": "the second passphrase"},
+        }
+    )
+    before, remote = primary.first.settings, new.first.settings
+    assert new.node.settings.quota_bytes == 1 << 35
+    assert "first-secret" not in remote.config and remote.extra_ca == before.extra_ca
+    assert remote.passphrases.keys == [remote.key, before.key] and remote.key != before.key
+    assert new.second.settings.path == "far:copies" and new.second.settings.key == remote.key
+
+
+def test_second_remote_can_replace_the_first(primary, heir):
+    new = heir(primary.save()).configure({"backup-remote": "far:copies"})
+    assert (new.first, new.second) == (primary.second, selection.OFF)
+
+
+def test_drill_takes_no_backups(primary, heir):
+    drill = heir(primary.save(), is_drill=True)
+    assert (drill.node.settings.backup_interval, drill.second) == (0, selection.OFF)
+
+
+def test_export_of_an_earlier_release_changes_no_option(primary, heir):
+    new = heir(replace(primary.save(), options={}, remotes=None))
+    assert (new.node.inherited, new.first) == ({}, selection.OFF)
+
+
+def test_lacking_options_include_changes_since_the_export(primary, heir):
+    export = primary.save()
+    new = heir(export).configure({"log-level": "warn"})
+    primary.configure(PRODUCTION | {"quota-backend-bytes": 1 << 35, "log-level": "debug"})
+    newest = exports.apply_update(export, primary.update())
+    lacking = inheriting.list_lacking(new.node, new.given, newest, has_relation=False)
+    assert inheritance.format_command("etcd", lacking) == (
+        "juju config etcd client-address=etcd.example.com quota-backend-bytes=34359738368"
+    )
+
+
+def test_secrets_stay_out_of_updates_and_databags(primary, heir):
+    export = primary.save()
+    inner = updates.decrypt(export.client_ca["client-ca-key"], exports.to_update(export).clients)
+    states = (repr(site.peers.state()) for site in (primary, heir(export)))
+    for text in (inner.decode(), repr(export), *states):
+        assert PASSPHRASE not in text and "first-secret" not in text
+
+
+@pytest.mark.parametrize(
+    ("changes", "named"),
+    [
+        ({"backup-passphrase": {"passphrase": "a new passphrase"}}, "passphrase"),
+        ({"backup-remote": "store:other"}, "remote or folder"),
+        ({"rclone-config": {"rclone-conf": STORE.format("new") + FAR}}, "credentials"),
+    ],
+)
+def test_outdated_export_is_reported_until_the_next(primary, changes, named):
+    assert "no export" in primary.advice()
+    primary.save()
+    assert primary.advice() == ""
+    assert f"lacks the new {named}" in primary.configure(PRODUCTION | changes).advice()
+    primary.save()
+    assert primary.advice() == ""
+
+
+def test_new_client_ca_outdates_the_export(primary, tmp_path):
+    primary.save()
+    primary.peers.replace_authorities(Site(tmp_path / "other").peers.authorities())
+    assert "client CA" in primary.advice()
+
+
+def test_ordinary_changes_need_no_export(primary):
+    primary.save()
+    primary.issue("shop")
+    assert primary.configure(PRODUCTION | {"backup-bandwidth": 100}).advice() == ""
+
+
+def test_only_off_stops_encrypting(tmp_path):
+    site = Site(tmp_path).configure({"backup-passphrase": {"passphrase": PASSPHRASE}})
+    remote = {name: PRODUCTION[name] for name in ("backup-remote", "rclone-config")}
+    assert site.configure(remote | {"backup-passphrase": ""}).first.state is RemoteState.INVALID
+    site.configure(remote | {"backup-passphrase": {"passphrase": "off"}})
+    assert not site.configure(remote).first.settings.is_encrypted
