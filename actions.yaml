@@ -939,12 +939,12 @@ unpin-backup:
   additionalProperties: false
 
 export-credentials:
-  description: Put the keys for a standby or a total loss into a Juju secret.
+  description: Put all that a recovery or a standby needs into a Juju secret.
   x-help: |
-    Put what a standby needs into a Juju secret, which gives full access to this cluster. Leader
-    only. From now on, this cluster stops if its standby is promoted. It needs the archive. Returns
-    secret-id, folder and copy.cmd (which saves the secret to a file). With that file, clients also
-    keep their certificates after a total loss.
+    Put the client CA, the passphrases, the remotes with their credentials, and the options into a
+    Juju secret, which gives full access to this cluster and its backups. Leader only. From now on,
+    this cluster stops if an application is promoted with that secret. Returns secret-id, folder and
+    copy.cmd, which saves the secret to the file that you must keep.
   additionalProperties: false
 
 reinstate:
@@ -971,8 +971,9 @@ promote:
   x-help: |
     Make this standby the cluster, with the newest archived data, and order the primary to stop if
     the remote's credentials allow it. Leader only. Clients keep their certificates, users and
-    passwords. The preview returns revision, restorable-to, lost, obstacles and run (the command
-    that promotes).
+    passwords. The preview returns revision, restorable-to, lost, obstacles, options (those of the
+    primary that this application lacks) and run (the command that promotes). The promotion returns
+    fenced and endpoints.
   params:
     confirm:
       type: boolean
@@ -986,5 +987,5 @@ promote:
     rehearsal:
       type: boolean
       default: false
-      description: Leave the primary running, and write nothing to its folder on the remote.
+      description: Leave the primary running, and take no backups. The option drill implies this.
   additionalProperties: false

@@ -145,7 +145,7 @@ options:
       A Juju user secret, granted to this application, whose field passphrase encrypts all that is
       stored on any remote. It needs at least 12 characters. Keep a copy outside Juju: without it,
       no backup can be restored. To change it, put the earlier passphrases in the field previous,
-      one per line. passphrase=off stops encrypting.
+      one per line. Only passphrase=off stops encrypting. Resetting the option does not.
   backup-interval:
     type: string
     default: 1h
@@ -240,10 +240,16 @@ options:
   standby-of:
     type: secret
     description: |
-      A Juju user secret, granted to this application, with the output of another application's
-      export-credentials action. Set it when you deploy, together with that application's backup
-      remote. This application then only reads those backups until you run promote, even if you
-      reset the option. It has no effect once there is a cluster.
+      A Juju user secret, granted to this application, with the file from another application's
+      export-credentials action. Set it when you deploy. This application then takes that one's
+      remotes, passphrases and options, except those that you set. It only reads the backups until
+      you run promote, even if you reset the option. It has no effect once there is a cluster.
+  drill:
+    type: boolean
+    default: false
+    description: |
+      With standby-of, whether this application only rehearses a recovery. Its promotion never stops
+      the primary, and it takes no backups. It has no effect once there is a cluster.
   certificate-extra-sans:
     type: string
     default: ""

@@ -45,7 +45,7 @@ from etcd.server import service
 from hook import advisories, maintenance, unit_status
 from hook.access import manager as access_manager
 from hook.access import record as access_record
-from hook.backups import fencing
+from hook.backups import fencing, remotes
 from hook.backups import manager as backup_manager
 from hook.backups.manager import BackupProblem, Backups
 from hook.certificates import (
@@ -291,6 +291,7 @@ def configure_tools(charm: Charm, node: ObservedNode) -> list[BackupProblem]:
     """Configure the keeper, `etcd-admin` and `cos-agent`. Return the problems to report."""
     problems: list[BackupProblem] = []
     try:
+        remotes.record_encryption(charm.model, node)
         backups = charm.build_backups(node)
         if problem := standby_unit.configure(charm.model, node, backups):
             problems.append(problem)

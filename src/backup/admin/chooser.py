@@ -172,7 +172,7 @@ class Chooser:
     def _choose_remote(self, revision: int, at: float | None) -> RestoreTarget:
         points = restore_target.read_points(self._backups, self._cluster_name)
         self._segments.mkdir(mode=0o700, parents=True, exist_ok=True)
-        with restore_target.as_backup_error():
+        with restore_target.as_backup_error(points.listing):
             history = HistoryReader(points, self._archive(points), self._segments)
             point = RecoveryPoint(revision) if at is None else history.point_at(at)
             # A first plan only shows which cluster had the revision. The final plan also depends

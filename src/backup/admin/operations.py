@@ -250,7 +250,8 @@ class Operations(msgspec.Struct, frozen=True):
             RemoteError: the remote cannot be read.
         """
         copy = self._catalog(self.copy, cluster_name) if self.copy else None
-        listing = secondary.read(self._catalog(self.remote, cluster_name), copy)
+        primary = self._catalog(self.remote, cluster_name)
+        listing = secondary.read(primary, copy, partly=not with_archive)
         found = assess(self._gather(listing, cluster_name), self.claimant)
         if with_archive:
             return self.add_archive(found, cluster_name)

@@ -40,7 +40,7 @@ DOCUMENTS = (catalog_owner.FILE, catalog_owner.MOVE_FILE, catalog_owner.DELETION
 # The temporary name of one of those, or of a heartbeat, during its upload.
 _PARTIAL_OWNER = re.compile(r"(owner|moved|deleted|heartbeat)([.-][0-9a-z.-]{1,80}\.partial)")
 REVERTED = "reverted-{:x}"  # the name of the object that puts a cluster ID in `Listing.reverted`
-_UNDECRYPTABLE = "it needs an earlier passphrase, in the field previous of backup-passphrase"
+_UNDECRYPTABLE = "it needs another passphrase, in the field previous of backup-passphrase"
 _REVERTED = re.compile(r"reverted-([0-9a-f]{1,16})")
 
 
@@ -293,7 +293,7 @@ def build_listing(
     written_at = {name: entry.modified for name, entry in objects.items()}
     pins = catalog_pins.pop_pins(objects, texts)
     reverted = _pop_reverted(objects)
-    if claimed:
+    if claimed and claimed.is_readable:
         try:
             owner = catalog_owner.FolderOwner.from_json(contents[catalog_owner.FILE])
         except ValueError as error:

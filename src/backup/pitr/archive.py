@@ -408,6 +408,8 @@ class _BoundedListing:
 
     def add(self, entry: lsjson.RemoteObject) -> None:
         """Add an object from the listing. Ignore oversized segments, which could fill the disk."""
+        if not entry.is_readable:  # `secondary.read` fails if the newest data is like this.
+            return
         name = self._prefix + entry.name
         if entry.modified > self._store_clock:
             self._store_clock = entry.modified

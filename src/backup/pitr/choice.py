@@ -19,6 +19,7 @@ from backup.catalog.manifest import Manifest
 from backup.pitr import auth_history, recovery_points
 from backup.pitr.auth_history import AuthTarget
 from backup.pitr.recovery_points import RebuildPlan, RecoveryPointError, RecoveryPoints
+from backup.remote.encryption import Encryption
 
 
 class Newest(msgspec.Struct, frozen=True):
@@ -162,21 +163,28 @@ def _plan_newest(points: RecoveryPoints, backups: list[Manifest]) -> RebuildPlan
     return structs.replace(plan, base=verified, segments=longer)
 
 
+def _is_named(backup_id: str, name: str) -> bool:
+    return backup_id.startswith(name) or backup_id.rpartition("-")[2] == name
+
+
 def _select_named(listing: Listing, wanted: Named, damaged: Collection[str]) -> Manifest:
     name = wanted.name.strip()
     if not name:
         raise RecoveryPointError(
             "no backup was specified. Give an ID from list-backups, or latest"
         )
-    found = [
-        m for m in listing.manifests if m.id.startswith(name) or m.id.rpartition("-")[2] == name
-    ]
+    found = [m for m in listing.manifests if _is_named(m.id, name)]
+    locked = [each for each in listing.encrypted_as(Encryption.UNKNOWN) if _is_named(each, name)]
+    if locked and not found:
+        raise RecoveryPointError(
+            f"backup {locked[-1]} needs another passphrase. Put that in the field previous of the "
+            "secret backup-passphrase"
+        )
     # `latest` and `proven` match no ID, so they are refused here too.
     if listing.primary_error and not found:
         raise RecoveryPointError(
             f"cannot tell which backup {name!r} refers to: {listing.primary_error}. Run "
-            "list-backups to see the backups on the secondary remote, and choose a backup by its "
-            "ID"
+            "list-backups to see the backups that can be read, and choose one by its ID"
         )
     if not listing.manifests:
         raise RecoveryPointError("there is no backup on the remote")

@@ -24,8 +24,10 @@ from msgspec import structs
 
 import errors
 import progress
+from backup.remote import encryption
+from backup.remote.encryption import Passphrases
 from backup.remote.error_map import RemoteError
-from backup.restore import fetch, unpacker, wrong_file
+from backup.restore import encrypted_file, fetch, unpacker, wrong_file
 from backup.restore.unpacker import UnpackError, UnpackReason
 from cluster.analysis import queries
 from etcd.offline import salvage, snapshot
@@ -181,8 +183,10 @@ def _describe_loss(tail: Tail, revision: int) -> str:
 
 
 def is_packed(path: pathlib.Path) -> bool:
-    """Return whether `path` is a folder, an archive or a compressed file."""
-    return path.is_dir() or unpacker.detect_format(_read_head(path)) not in ("", "bolt")
+    """Return whether `path` is a folder, an archive, or a compressed or encrypted file."""
+    head = _read_head(path)
+    is_encrypted = head.startswith(encryption.MAGIC)
+    return is_encrypted or path.is_dir() or unpacker.detect_format(head) not in ("", "bolt")
 
 
 def _read_head(path: pathlib.Path) -> bytes:
@@ -219,9 +223,13 @@ def _find_restorable(missing: pathlib.Path) -> list[str]:
 
 
 def copy_database(
-    path: pathlib.Path, directory: pathlib.Path, max_size: int = 0, unit: str = ""
+    path: pathlib.Path,
+    directory: pathlib.Path,
+    max_size: int = 0,
+    unit: str = "",
+    passphrases: Passphrases = encryption.NONE,
 ) -> Copy:
-    """Copy or unpack the database at `path` into `directory`, which the caller removes.
+    """Copy, decrypt or unpack the database at `path` into `directory`, which the caller removes.
 
     `directory` must be private, and is created if necessary. A database of more than `max_size`
     bytes is not unpacked; 0 means no limit. `unit` is this unit's name, for messages.
@@ -231,6 +239,8 @@ def copy_database(
     """
     _check_input(path, unit)
     try:
+        if _read_head(path).startswith(encryption.MAGIC):
+            return _decrypt(path, directory, max_size, passphrases)
         if is_packed(path):
             return _unpack(path, directory, max_size)
         source = fetch.FileSource(str(path.absolute()))
@@ -244,6 +254,20 @@ def copy_database(
         raise errors.SnapshotError(
             f"{path} cannot be unpacked: {error.strerror}. Nothing was changed"
         ) from error
+
+
+def _decrypt(
+    path: pathlib.Path, directory: pathlib.Path, max_size: int, passphrases: Passphrases
+) -> Copy:
+    folder = directory / "decrypting"
+    directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+    files.remove(folder)
+    try:
+        decrypted = encrypted_file.decrypt(path, folder, passphrases)
+        with snapshot.display_name(str(path), decrypted):
+            return structs.replace(copy_database(decrypted, directory, max_size), unpacked=True)
+    finally:
+        files.remove(folder)
 
 
 def _unpack(path: pathlib.Path, directory: pathlib.Path, max_size: int) -> Copy:

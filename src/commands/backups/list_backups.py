@@ -13,6 +13,7 @@ from backup.catalog.listing import Listing
 from backup.pitr.archive import Place
 from backup.pitr.recovery_points import RecoveryPoints
 from backup.remote.encryption import Encryption
+from backup.remote.error_map import Kind, RemoteError
 from commands.framework import registry
 from commands.framework.host import Host
 from commands.framework.result import CommandResult
@@ -70,7 +71,12 @@ def list_backups(host: Host, cluster_name: str) -> CommandResult:
         table = format_backups(local) if local.manifests else _NO_BACKUPS
         return _list_result(host, RecoveryPoints(local), table)
     with backups.suggesting_snapshots(cluster_name):
-        found = backups.recovery_points(cluster_name)
+        try:
+            found = backups.recovery_points(cluster_name)
+        except RemoteError as error:
+            if error.kind is not Kind.PASSPHRASE:
+                raise
+            found = backups.assess(cluster_name).points  # Older backups may be readable.
     table = format_backups(found.listing, local)
     return _list_result(host, found, table, "; ".join(_describe_remote(backups, found.listing)))
 

@@ -20,6 +20,7 @@ from cluster.access.model import CHARM_PREFIX
 from cluster.model.generation import PointInTime, Snapshot, UnitSnapshot
 from commands.framework import parameters
 from commands.framework.action_base import ActionError, CharmInterface
+from hook.backups import remotes
 from hook.backups.sources import RestoreSources
 from hook.context.unit import Node
 from hook.lifecycle import install, installed_releases
@@ -83,7 +84,8 @@ def open_source(
             "Otherwise give path=, backup-id=, time= or revision=, or attach the snapshot resource"
         )
     allowed = params["allow-missing-hash"]
-    with local_file.verified_file(node, str(path), allow_missing_hash=allowed) as file:
+    known = remotes.read_passphrases(charm.model, node)
+    with local_file.verified_file(node, str(path), known, allow_missing_hash=allowed) as file:
         if file.lacks_entries and not params.get("allow-incomplete-log"):
             raise ActionError(
                 f"Nothing was changed. {file.warning}. If there is no better data, add "

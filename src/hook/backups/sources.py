@@ -80,7 +80,11 @@ class RestoreSources:
             empty = (check_keys or bool(target.found.listing.local)) and chooser.is_empty(target)
             leases = chooser.check_leases(target)
             detail = self._build_detail(target, leases.segment_list, cluster_name)
-            warnings = tuple(filter(None, (leases.warning, *target.warnings)))
+            unread = target.found.listing.primary_error
+            if unread:  # The count would cover only what can be read.
+                target = structs.replace(target, later_revisions=None)
+            found = (leases.warning, *target.warnings, unread and f"WARNING: {unread}")
+            warnings = tuple(filter(None, found))
             return ChosenSource(detail, target, warnings, empty)
 
         backups = self._backups.build_operations()

@@ -217,6 +217,7 @@ class Settings(EtcdOptions, records.Redacted, records.PartlyCompared, frozen=Tru
     )
     take_over: tuple[str, ...] = options.text("take-over", "", _old_urls, max_length=lengths.LIST)
     paused: bool = options.plain("paused", False)
+    drill: bool = options.plain("drill", False)
     standby: bool = False
     client_urls: tuple[str, ...] = ()
     raw: Raw = msgspec.field(default_factory=dict[str, Value])

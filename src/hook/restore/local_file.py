@@ -7,6 +7,7 @@ import pathlib
 import shutil
 from typing import TYPE_CHECKING
 
+from backup.remote import encryption
 from backup.restore import snapshot_file, unpacker
 from cluster.model.generation import (
     LocalFile,
@@ -19,13 +20,18 @@ from machine import files
 if TYPE_CHECKING:
     from collections.abc import Generator
 
+    from backup.remote.encryption import Passphrases
     from backup.restore.snapshot_file import VerifiedFile
     from hook.context.unit import Node
 
 
 @contextlib.contextmanager
 def verified_file(
-    node: Node, path: str, *, allow_missing_hash: bool = False
+    node: Node,
+    path: str,
+    passphrases: Passphrases = encryption.NONE,
+    *,
+    allow_missing_hash: bool = False,
 ) -> Generator[VerifiedFile]:
     """Copy or unpack the database at `path`, verify the copy, and delete it afterwards.
 
@@ -37,7 +43,7 @@ def verified_file(
     """
     folder = node.download_dir / "given"
     try:
-        copy = _copy_database(node, pathlib.Path(path), folder)
+        copy = _copy_database(node, pathlib.Path(path), folder, passphrases)
         installed_releases.switch_for_snapshot(node, copy.path)
         with snapshot.display_name(f"{copy.name} in {path}" if copy.name else path, copy.path):
             file = snapshot_file.verify(
@@ -55,10 +61,14 @@ def verified_file(
             node.download_dir.rmdir()
 
 
-def _copy_database(node: Node, path: pathlib.Path, folder: pathlib.Path) -> snapshot_file.Copy:
+def _copy_database(
+    node: Node, path: pathlib.Path, folder: pathlib.Path, passphrases: Passphrases
+) -> snapshot_file.Copy:
     """Copy or unpack the database at `path` into `folder`, if the quota and the disk allow it."""
     try:
-        return snapshot_file.copy_database(path, folder, node.settings.quota_bytes, node.unit)
+        return snapshot_file.copy_database(
+            path, folder, node.settings.quota_bytes, node.unit, passphrases
+        )
     except unpacker.UnpackError as error:
         if error.reason is unpacker.UnpackReason.TOO_LARGE:
             # This raises if the quota, not the disk, is the limit.

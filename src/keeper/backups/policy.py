@@ -409,6 +409,8 @@ def _is_backup_requested(view: BackupView, folder: Assessment) -> bool:
         return False
     last = folder.current[0]
     taken = folder.taken_at(last, view.config.unit, view.now)
+    if last.id in folder.listing.encryption:  # The new passphrase alone must restore the data.
+        return True
     if last.doubt and view.now - taken >= _REPLACEMENT_DELAY:
         return True
     if view.archiver is None:

@@ -72,7 +72,9 @@ def _check_schedule(
     # `archiver.Process` checks that the archiver asks for a backup exactly when it should.
     asked = what == "backup" and world.machine.archiver
     asked = asked and archiver_status.FILE.read().wanted > last.taken_at
-    if not taken:
+    if what == "backup" and _has_other_passphrase(world, last):
+        require(taken, "a new passphrase gets no backup")
+    elif not taken:
         limit = last.taken_at + 60 if asked else due + interval
         require(world.now < limit + _SLACK, f"a {what} is overdue")
     elif asked:
@@ -80,6 +82,14 @@ def _check_schedule(
     else:
         early = world.now < max(due, last.taken_at + 0.9 * interval)
         require(not early, f"a {what} is taken for no reason")
+
+
+def _has_other_passphrase(world: World, backup: Snapshot) -> bool:
+    bucket = world.buckets["primary"]
+    names = (name for name, each in world.snapshots.items() if each is backup)
+    stored = f"{world.machine.config.folder}/snapshots/{next(names, '')}.db"
+    current = bucket.settings.passphrases.current
+    return bucket.keys.get(stored, current) != current
 
 
 def check_local_poll(world: World, before: list[LocalSnapshot], now: list[LocalSnapshot]) -> None:
