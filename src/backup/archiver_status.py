@@ -31,8 +31,7 @@ class ArchiverStatus(msgspec.Struct, frozen=True):
         received: the newest revision that this unit has received.
         stored: the newest revision on the remote.
         waiting_since: when the oldest change that is not uploaded yet arrived, or 0.
-        backlog_end: the last revision that was written while no archiver was watching.
-        backlog_since: the earliest time at which those changes can have been written.
+        stored_until: every write that was acknowledged before this time is in `stored`, or 0.
         pending: the number of segments waiting for upload.
         gap: a message about the most recent gap in the archive, or "".
         gap_at: when that gap occurred.
@@ -50,8 +49,7 @@ class ArchiverStatus(msgspec.Struct, frozen=True):
     received: int = 0
     stored: int = 0
     waiting_since: float = 0.0
-    backlog_end: int = 0
-    backlog_since: float = 0.0
+    stored_until: float = 0.0
     pending: int = 0
     gap: str = ""
     gap_at: float = 0.0
@@ -75,15 +73,6 @@ class ArchiverStatus(msgspec.Struct, frozen=True):
         """Return for how many seconds the oldest change that is not uploaded has waited, or 0."""
         return max(now - self.waiting_since, 0.0) if self.waiting_since else 0.0
 
-    def stored_until(self, now: float) -> float:
-        """Return the Unix time up to which every change is uploaded, or 0 if it is unknown."""
-        if not self.is_active(now):
-            return 0.0
-        if self.stored < self.backlog_end:  # These changes are older than their arrival.
-            return min(self.backlog_since, self.waiting_since or self.at)
-        is_complete = self.stored >= self.head and not self.error
-        return self.waiting_since or (self.at if is_complete else 0.0)
-
     def problem_message(self, now: float) -> str:
         """Return the message for `juju status`, or "" if the archive is keeping up."""
         if not self.is_active(now) or self.lag(now) < _MAX_LAG + 2 * self.interval:
@@ -102,7 +91,7 @@ class ArchiverStatus(msgspec.Struct, frozen=True):
         text = "the archive is not advancing" if self.error else "the archive has every change"
         since = backups.window_since
         verified = backups.archive_verified_at
-        if self.gap_end > backups.newest_revision or not backups.newest:
+        if self.gap_end > backups.newest_revision or backups.has_hole or not backups.newest:
             text = "the archive's newest changes cannot be restored until the next backup"
             since = 0.0
         elif behind > 0:
@@ -123,19 +112,24 @@ class ArchiverStatus(msgspec.Struct, frozen=True):
         return "\n".join(lines)
 
 
-def seconds_at_risk(
-    status: Status, archiver: ArchiverStatus, now: float, archived_until: float = 0.0
-) -> float:
+def is_whole(status: Status, archiver: ArchiverStatus) -> bool:
+    """Return whether the keeper has checked the archive, and no hole is known in it."""
+    has_gap = archiver.gap_end > status.newest_revision
+    return bool(status.checked_at) and not (status.has_hole or has_gap)
+
+
+def seconds_at_risk(status: Status, archiver: ArchiverStatus, now: float) -> float:
     """Return the seconds of recent writes that the remote may lack, or infinity for all writes.
 
-    Only one unit runs the archiver. On the others, the archive counts only if the caller has
-    listed it: `archived_until` is the Unix time up to which it continues the newest backup.
+    This is the promise (`backup.continuity.promise`) as of the keeper's last check. If that found
+    no hole, the segments that the store has accepted since count too. Only the unit that runs the
+    archiver checks the archive, so the other units count only the backups.
     """
     if not status.newest:
         return math.inf
-    times = [status.covered_at(now), archived_until]
-    if archiver.gap_end <= status.newest_revision:
-        times.append(archiver.stored_until(now))
+    times = [status.covered_at(now)]
+    if is_whole(status, archiver) and archiver.is_active(now):
+        times.append(archiver.stored_until)
     if status.verification_error:
         times = [status.verified_at]
     covered = schedule.latest_past_time(times, now)

@@ -88,6 +88,12 @@ class Status(msgspec.Struct, frozen=True):
         local_stuck: that failure is lasting, so it shows in the unit's status.
         listed_at: when the running keeper last listed the remote and compared it with the cluster.
         clear_text: the number of backups that are not encrypted, although new ones are.
+        doubted: the ID of this cluster's last backup if it is damaged or in doubt, or "".
+        checked_at: when this unit, which archives, last checked the archive on the remote.
+        hole_end: the revision that a backup must have to close the archive's last hole, or 0. See
+            `backup.continuity.promise`.
+        vanished_segments: the number of segments that went before their retention ended.
+        vanished_copies: the same for backups on the secondary remote.
     """
 
     at: float = 0.0
@@ -137,6 +143,11 @@ class Status(msgspec.Struct, frozen=True):
     least_overdue: int = 0
     listed_at: float = 0.0
     clear_text: int = 0
+    doubted: str = ""
+    checked_at: float = 0.0
+    hole_end: int = 0
+    vanished_segments: int = 0
+    vanished_copies: int = 0
 
     def to_json(self) -> str:
         """Return the content of the status file."""
@@ -145,6 +156,25 @@ class Status(msgspec.Struct, frozen=True):
     def covered_at(self, now: float) -> float:
         """Return the Unix time up to which all writes are backed up, or 0 if it is unknown."""
         return schedule.latest_past_time((self.newest_at, self.unchanged_at), now) or 0.0
+
+    @property
+    def has_hole(self) -> bool:
+        """Whether the archive's newest changes cannot be restored until the next backup."""
+        return self.hole_end > self.newest_revision
+
+    @property
+    def backup_reason(self) -> str:
+        """Why a backup is needed at once, or "" if it is not."""
+        if self.role == "off" or self.write_denial:
+            return ""
+        if self.has_hole:
+            return "the archive has a hole, so the newest writes cannot be restored"
+        return "the last backup is in doubt" if self.doubted else ""
+
+    @property
+    def vanished_count(self) -> int:
+        """The number of backups, copies and segments that went before their retention ended."""
+        return len(self.vanished) + self.vanished_copies + self.vanished_segments
 
     def has_compared_archive(self, now: float) -> bool:
         """Return whether a running keeper has found that the cluster continues the archive."""

@@ -32,6 +32,8 @@ _JITTER = 0.1  # share of the interval by which a backup may start early; it nev
 # in bursts and put load on two machines.
 _READ_RATE = 16 << 20
 _TRANSFER_RATE = 4 << 20
+URGENT_RATE = 64 << 20
+"""Both limits for a backup without which new writes cannot be restored."""
 _SHARE = 0.25  # share of the interval that a backup may take
 _RETRY = (15.0, 900.0)  # delay after the first failure, and the longest delay
 _RETRY_LEAST = 10.0
@@ -138,12 +140,13 @@ class RateLimits(msgspec.Struct, frozen=True):
     transfer: float
 
 
-def rate_limits(size: int, every: float) -> RateLimits:
+def rate_limits(size: int, every: float, *, urgent: bool = False) -> RateLimits:
     """Return low rate limits that still let a backup finish well before the next one.
 
     `size` is the database size in bytes, and `every` the backup interval.
     """
     least = 2 * size / (every * _SHARE) if every else 0.0
+    least = max(least, URGENT_RATE if urgent else 0.0)
     return RateLimits(max(_READ_RATE, least), max(_TRANSFER_RATE, least))
 
 

@@ -122,6 +122,18 @@ class VerificationError(errors.EtcdError):
     """A backup cannot be restored, or holds the wrong data."""
 
 
+class MismatchError(VerificationError):
+    """A backup and the archive that leads to it are each intact, but hold different data."""
+
+    @classmethod
+    def between(cls, base: Manifest, target: Manifest) -> MismatchError:
+        """Return the error for a replay onto `base` that does not reproduce `target`."""
+        return cls(
+            f"replaying the archive from backup {base.id} does not reproduce backup {target.id}. "
+            "Do not restore a point in time between these two backups"
+        )
+
+
 class InconclusiveError(errors.EtcdError):
     """A verification could not finish, so the backup may still be good.
 

@@ -235,11 +235,7 @@ def _verify_archive(config: keeper_files.Config, plan: RebuildPlan, target: Mani
     )
     path = _fetch(config, base, point, plan.segments).path
     if not kv_hash.matches_hash(path, target.revision, target.hash_compacted, target.hash):
-        raise VerificationError(
-            f"replaying the archive from backup {base.id} does not reproduce backup {target.id}. "
-            "Do not restore a point in time between these two backups. Restore one of the backups "
-            "instead"
-        )
+        raise verify.MismatchError.between(base, target)
 
 
 def _fetch(
@@ -319,7 +315,7 @@ def main() -> None:
     processes.lower_priority()
     try:
         result = pickle.load(sys.stdin.buffer)()  # noqa: S301
-    except snapshot_pace.CancelledError as error:
+    except (snapshot_pace.CancelledError, verify.MismatchError) as error:
         result = error
     except (RemoteError, errors.EtcdError, OSError) as error:
         result = (VerificationError if verify.is_damage(error) else InconclusiveError)(str(error))

@@ -412,8 +412,19 @@ groups:
         annotations:
           summary: Backups vanished before their retention ended, as seen from {{ $labels.juju_unit }}
           description: >-
-            Something other than the charm deleted or damaged backups. Check the store's access log
-            and expiry rules, and replace its key if that may be stolen.
+            Something other than the charm deleted or damaged backups, their copies or archive
+            segments. Check the store's access log and expiry rules, and replace its key if that may be stolen.
+      - alert: EtcdBackupNeeded
+        expr: >-
+          max by (juju_model, juju_model_uuid, juju_application)
+          (etcd_backup_needed{%%juju_topology%%}) == 1
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: The newest writes to {{ $labels.juju_application }} may not be restorable until the next backup
+          description: >-
+            The archive has a hole, or the last backup is in doubt, and no new backup has ended that.
+            Run `juju run {{ $labels.juju_application }}/leader health` to see why.
       - alert: EtcdBehindItsBackups
         expr: >-
           max by (juju_model, juju_model_uuid, juju_application)

@@ -10,6 +10,7 @@ editable: true
 graphTooltip: 1
 refresh: 1m
 time: {from: now-6h, to: now}
+annotations: {list: []}
 templating:
   list:
     - {name: prometheusds, type: datasource, query: prometheus, label: Prometheus, refresh: 1}
@@ -71,7 +72,8 @@ panels:
     gridPos: {w: 7, h: 8}
     description: >-
       The most recent writes that are lost if every unit is lost now. It counts the backups and the
-      archive on the remote, but not local snapshots. For a standby, it is what a promotion loses.
+      archive on the remote, as of their last check, but not local snapshots. For a standby, it is
+      what a promotion loses.
     options: {colorMode: background, textMode: value_and_name, orientation: horizontal}
     field:
       unit: s
@@ -79,11 +81,13 @@ panels:
       color: {mode: fixed, fixedColor: blue}
       mappings: [{type: value, options: {"1000000000": {text: Everything, color: red}}}]
     queries:
-      # Only one unit knows the archive. Its last report counts while another unit takes over.
+      # Only one unit knows the archive. Its last report counts while another unit takes over, but
+      # not after it has found a hole.
       "{{juju_application}}": >-
         clamp(min by (%app) (
         timestamp(etcd_charm_saved_timestamp_seconds{%chosen}) - etcd_charm_saved_timestamp_seconds{%chosen}
-        or time() - max by (%app) (max_over_time(etcd_charm_saved_timestamp_seconds{%chosen}[3m]))
+        or (time() - max by (%app) (max_over_time(etcd_charm_saved_timestamp_seconds{%chosen}[3m]))
+        unless on (%app) etcd_backup_needed{%chosen} == 1)
         or etcd_standby_lag_seconds{%chosen}), 0, 1e9)
   - title: What happened in the last day?
     type: stat
@@ -114,7 +118,8 @@ panels:
       "{{juju_application}}": >-
         clamp_min(min by (%app) (
         timestamp(etcd_charm_saved_timestamp_seconds{%chosen}) - etcd_charm_saved_timestamp_seconds{%chosen}
-        or time() - max by (%app) (max_over_time(etcd_charm_saved_timestamp_seconds{%chosen}[3m]))), 0) < 1e9
+        or (time() - max by (%app) (max_over_time(etcd_charm_saved_timestamp_seconds{%chosen}[3m]))
+        unless on (%app) etcd_backup_needed{%chosen} == 1)), 0) < 1e9
   - title: Revisions in neither a backup nor the archive
     field: &count {unit: short, decimals: 0}
     queries:
@@ -129,6 +134,9 @@ panels:
       "{{juju_application}}: newest": min by (%app) (etcd_backup_age_seconds{%chosen}) < Inf
       "{{juju_application}}: newest verified": min by (%app) (etcd_backup_proven_age_seconds{%chosen}) < Inf
       "{{juju_application}}: second remote": min by (%app) (etcd_backup_copy_age_seconds{%chosen}) < Inf
+      "{{juju_application}}: last check of the archive": >-
+        time() - max by (%app) (etcd_charm_saved_checked_timestamp_seconds{%chosen} > 0
+        and etcd_archive_lag_seconds{%chosen})
   - title: Archive lag
     description: There is no line while no unit archives.
     field: {unit: s}

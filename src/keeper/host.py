@@ -136,14 +136,18 @@ class EtcdAccess:
         remote: rclone.Remote,
         cache: pathlib.Path | None = None,
         compare: bool = True,
+        urgent: bool = False,
     ) -> Manifest:
         """Take a scheduled backup, rate-limited to keep its effect on etcd's writes small.
+
+        An `urgent` backup has higher limits.
 
         Raises:
             errors.EtcdError: the snapshot failed.
             RemoteError: the upload failed.
         """
-        pace = schedule.rate_limits(client.status(config.local).db_size, config.interval)
+        size = client.status(config.local).db_size
+        pace = schedule.rate_limits(size, config.interval, urgent=urgent)
         logged = progress.reporting(lambda report: log.info("%s", report), _PROGRESS_INTERVAL)
         with writeback.flush_steadily(config.own_workdir), logged:
             return create.create_backup(

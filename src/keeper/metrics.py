@@ -252,9 +252,12 @@ def _unsaved(
     at_risk = archiver_status.seconds_at_risk(backups, archive, now)
     text = "Unix time up to which the backups and the archive have every write, or 0."
     yield _gauge("etcd_charm_saved_timestamp_seconds", text, max(now - at_risk, 0.0))
+    text = "Unix time at which this unit last checked the remote for that, or 0."
+    checked_at = backups.checked_at or backups.listed_at
+    yield _gauge("etcd_charm_saved_checked_timestamp_seconds", text, checked_at)
     revisions = _revisions_since_backup(backups)
     if backups.newest and archive.is_active(now):
-        stored = archive.stored if archive.gap_end <= backups.newest_revision else 0
+        stored = archive.stored if archiver_status.is_whole(backups, archive) else 0
         revisions = max(archive.head - max(stored, backups.newest_revision), 0)
     text = "Revisions that are in neither a backup nor the archive. +Inf without a backup."
     yield _optional("etcd_charm_unsaved_revisions", text, revisions)
@@ -284,8 +287,10 @@ def _backups(
     text = "Most seconds of writes that backups can miss: the interval plus a backup's duration."
     yield _gauge("etcd_backup_worst_case_seconds", text, status.worst_case)
     yield _gauge("etcd_backup_stored", "Number of backups on the remote.", status.count)
-    text = "Backups that vanished before their retention ended. Reported for a week."
-    yield _gauge("etcd_backup_vanished", text, len(status.vanished))
+    text = "Backups, copies and segments that vanished before their time. Reported for a week."
+    yield _gauge("etcd_backup_vanished", text, status.vanished_count)
+    text = "Whether the archive has a hole, or the last backup is in doubt. A backup ends both."
+    yield _gauge("etcd_backup_needed", text, bool(status.backup_reason))
     text = "Whether this unit is elected to take the backups."
     yield _gauge("etcd_backup_holder", text, status.role == "holder")
     yield _gauge("etcd_backup_failures", "Consecutive failed backup attempts.", status.failures)

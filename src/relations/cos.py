@@ -112,7 +112,9 @@ def dashboard() -> str:
             x, y = 0, bottom
         panel |= {"id": number, "gridPos": {**size, "x": x, "y": y}}
         x, bottom = x + size["w"], max(bottom, y + size["h"])
-        if panel.setdefault("type", "timeseries") != "row":
+        if panel.setdefault("type", "timeseries") == "row":
+            panel |= {"collapsed": False, "panels": []}  # Grafana's schema requires both.
+        else:
             _expand_panel(panel)
     return json.dumps(content)
 

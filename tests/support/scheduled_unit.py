@@ -41,6 +41,7 @@ class Etcd:
         self.written = 100
         self.created = {b"/key": 2}  # the revision at which each key was created
         self.version = "3.5.16"
+        self.leases: dict[int, int] = {}
         self.silent = False
         self.leader = 1
         self.held = True
@@ -62,6 +63,15 @@ class Etcd:
 
     def revision(self) -> int:
         return self.written
+
+    def granted_ttl(self, lease: int) -> int:
+        return self.leases.get(lease, 0)
+
+    def grant(self, ttl: int, lease: int) -> None:
+        self.leases[lease] = ttl
+
+    def revoke(self, lease: int) -> None:
+        del self.leases[lease]
 
     def connect(self, *_: object) -> Etcd:
         return self

@@ -96,7 +96,7 @@ class Chooser:
         """Return all that can be recovered. Without a remote, this unit's last snapshot."""
         backups = self._backups
         if backups.is_local_only and not self._cluster_name:
-            return self.backup("latest")
+            return structs.replace(self.backup("latest"), running_revision=self._running[1])
         with backups.suggesting_snapshots(self._cluster_name):
             found = backups.assess(self._cluster_name, with_archive=True)
             if found.listing.primary_error:
@@ -110,7 +110,13 @@ class Chooser:
                 raise BackupError(f"{empty}. Nothing was changed")
             target = self.newest_among(found.points, Newest())
         later = self._count_later(found.points, target.plan)
-        return self._add_left_out(found, structs.replace(target, later_revisions=later))
+        target = structs.replace(
+            target,
+            later_revisions=later,
+            unusable=left_out.find_unusable(found, target.plan, self._damaged),
+            running_revision=self._running[1] if self._is_continued(found, target.plan) else 0,
+        )
+        return self._add_left_out(found, target)
 
     def newest_among(self, points: RecoveryPoints, wanted: Newest) -> RestoreTarget:
         """Return the newest of some recovery points. This does not contact the cluster."""
@@ -226,10 +232,24 @@ class Chooser:
         """Return how many later revisions of the plan's cluster are stored, or in the cluster."""
         cluster_id = plan.base.cluster_id
         known = [plan.revision, *(w.last for w in points.windows if w.cluster_id == cluster_id)]
+        running_id, revision = self._running
+        return max(*known, revision if running_id == cluster_id else 0) - plan.revision
+
+    @functools.cached_property
+    def _running(self) -> tuple[int, int]:
+        """The running cluster's ID and revision, or zeros if it does not respond."""
         with contextlib.suppress(errors.EtcdError), self._backups.cluster.client() as client:
-            if client.members(linearizable=False).cluster_id == cluster_id:
-                known.append(client.revision())
-        return max(known) - plan.revision
+            return client.members(linearizable=False).cluster_id, client.revision()
+        return 0, 0
+
+    def _is_continued(self, found: Assessment, plan: RebuildPlan) -> bool:
+        """Return whether the running cluster is a plan's own, or has taken that one's place."""
+        listing = found.listing
+        running_id = self._running[0]
+        is_elsewhere = found.stored.folder != self._backups.folder or listing.move
+        if is_elsewhere or {running_id, plan.base.cluster_id} & listing.reverted:
+            return False
+        return running_id == plan.base.cluster_id or plan.base.id in listing.authentic
 
     def _archive(self, points: RecoveryPoints) -> Archive:
         return self._backups.archive(self._cluster_name, bool(points.listing.primary_error))

@@ -1,73 +1,83 @@
-"""Brings the keeper's status up to date for `health`.
+"""Checks for `health` what the remote holds now. See `backup.continuity.promise`.
 
-A keeper lists the remote only every few minutes, and only the elected one knows the archive.
+The secondary remote is not read. A restore reads it too, so it can only add to the promise.
 """
 
 from __future__ import annotations
 
-import contextlib
+import pathlib
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 import msgspec
+from msgspec import structs
 
 import background
-from backup import keeper_files
-from backup.continuity import summary
+import errors
+from backup import create, keeper_files
+from backup.continuity import promise, summary
 from backup.continuity.assessment import Assessment, Stored, assess
 from backup.continuity.missing import FolderMemory
+from backup.continuity.promise import Promise, Reading
 from backup.keeper_files import Config, Status
-from backup.pitr.archive import Archive
+from backup.pitr.archive import Archive, Segment
 from backup.remote.error_map import RemoteError
 from backup.remote.rclone import Remote
+from etcd.changelog import segment
 
-_TIMEOUT = 5.0  # seconds; `health` must respond while the remote does not
-# Seconds for the archive, once the remote has responded. A week of it takes sixty requests.
-_ARCHIVE_TIMEOUT = 40.0
-_UNLISTED = "the archive could not be listed, so run health on the unit that takes the backups"
+TIMEOUT = 8.0
+"""Seconds that `health` waits for the list of backups."""
+ARCHIVE_TIMEOUT = 20.0
+"""Seconds that it then waits for the archive. Listing a week of it takes sixty requests."""
 
 
 class CurrentStatus(msgspec.Struct, frozen=True):
-    """The keeper's status, with the backups that the remote has now if it responded in time.
+    """The result of a check.
 
     Attributes:
-        archived_until: the Unix time up to which the archive continues the newest backup, or 0.
-        archive_note: says that `archived_until` is unknown, or "".
+        status: the keeper's status, with the backups that the remote has now if they were listed.
+        promise: what a restore reaches, or None if the remote could not be checked.
+        problem: why the check is incomplete, or "". Any `promise` then counts only the backups.
+        unread: the number of segments that the promise needs, and that were only listed.
     """
 
     status: Status
-    archived_until: float = 0.0
-    archive_note: str = ""
+    promise: Promise | None = None
+    problem: str = ""
+    unread: int = 0
 
 
-def read(config: Config, status: Status, cluster_id: int, *, with_archive: bool) -> CurrentStatus:
-    """List the remote, unless the keeper already reports that backups are stopped.
+def read(
+    config: Config,
+    status: Status,
+    cluster_id: int,
+    readings: Iterable[Reading] = (),
+    uploaded: int = 0,
+) -> CurrentStatus:
+    """Check the keeper's remote, within the time limits.
 
     An error of the keeper is no reason to skip that: an outage is when the archive matters most.
+    `cluster_id` is 0 if it is unknown. For `readings` and `uploaded`, see `promise.find`.
     """
-    if config.off or not cluster_id or status.role == "off" or status.write_denial:
-        return CurrentStatus(status)
-    with_archive = with_archive and bool(config.archive_interval)
-    readings: list[Assessment] = []
+    if not cluster_id:
+        return CurrentStatus(status, problem="this unit does not know its cluster yet")
+    results: list[CurrentStatus] = []
 
     def collect() -> None:
-        with contextlib.suppress(RemoteError, OSError):
-            for each in _assess(config, cluster_id, with_archive=with_archive):
-                readings.append(each)  # noqa: PERF402 - the caller may stop waiting at any time
+        try:
+            for each in _check(config, status, cluster_id, tuple(readings), uploaded):
+                results.append(each)  # noqa: PERF402 - the caller may stop waiting at any time
+        except (RemoteError, OSError) as error:
+            last = results[-1] if results else CurrentStatus(status)
+            results.append(structs.replace(last, problem=str(error)))
 
-    task = background.Task("list-backups")
+    task = background.Task("check-remote")
     task.start(collect)
-    task.wait(_TIMEOUT)
-    if not readings:
-        return CurrentStatus(status, archive_note=_UNLISTED if with_archive else "")
-    task.wait(_ARCHIVE_TIMEOUT)
-    found = readings[-1]
-    plan = found.plan_newest()
-    return CurrentStatus(
-        summary.summarise(status, found, time.time()),
-        plan.archived_until if plan else 0.0,
-        _UNLISTED if with_archive and found is readings[0] else "",
-    )
+    task.wait(TIMEOUT)
+    if not results:
+        return CurrentStatus(status, problem=f"it did not respond within {TIMEOUT:.0f} s")
+    task.wait(ARCHIVE_TIMEOUT)
+    return results[-1]
 
 
 def assess_folder(config: Config, remote: Remote, cluster_id: int = 0) -> Assessment:
@@ -79,11 +89,58 @@ def assess_folder(config: Config, remote: Remote, cluster_id: int = 0) -> Assess
     return assess(stored, config.claimant, cluster_id)
 
 
-def _assess(config: Config, cluster_id: int, *, with_archive: bool) -> Iterator[Assessment]:
-    """Yield the assessment of the backups, and then one with the archive, which takes longer."""
+def _check(
+    config: Config, status: Status, cluster_id: int, readings: tuple[Reading, ...], uploaded: int
+) -> Iterator[CurrentStatus]:
+    """Yield the result for the backups, and then one with the archive, which takes longer."""
     remote = config.root()
     found = assess_folder(config, remote, cluster_id)
-    yield found
-    if with_archive:
-        archive = Archive(remote, config.folder, keys=config.signing_keys())
-        yield found.with_segments(archive.list_segments(cluster_id))
+    now = time.time()
+    status = summary.summarise(status, found, now)
+    # The store may have refused to record which backup failed.
+    damaged = {m.id for m in found.current if status.verification_error and not m.verified_at}
+    backed_up = CurrentStatus(status, promise.find(found, now, damaged, readings))
+    if not config.archive_interval or found.newest is None:
+        yield backed_up
+        return
+    yield structs.replace(backed_up, problem=f"it took more than {ARCHIVE_TIMEOUT:.0f} s")
+
+    archive = Archive(remote, config.folder, keys=config.signing_keys())
+    found = found.with_segments(archive.list_segments(cluster_id))
+    with create.work_directory(pathlib.Path(config.workdir)) as folder:
+        intact = _download(archive, found, damaged, folder)
+        archived = _find_readings(intact, folder)
+    reached = promise.find(found, time.time(), damaged, (*readings, *archived), uploaded)
+    unread = len(set(promise.list_needed(found, damaged)) - set(intact))
+    yield CurrentStatus(structs.replace(status, hole_end=reached.hole_end), reached, "", unread)
+
+
+def _download(
+    archive: Archive, found: Assessment, damaged: set[str], folder: pathlib.Path
+) -> list[Segment]:
+    """Download the promise's newest segments, and return them, newest first.
+
+    The names of damaged segments are added to `damaged`.
+    """
+    while plan := found.plan_newest(damaged=damaged):
+        needed = promise.limit_reading(promise.list_needed(found, damaged))
+        # The last segment may be an empty one, which shows for how long nothing changed.
+        last = [each for each in plan.ending[-1:] if each not in needed]
+        wanted = [*last, *needed]
+        bad = set(wanted) - set(archive.download_intact(wanted, folder))
+        if not bad:
+            return wanted
+        damaged.update(each.name for each in bad)
+    return []
+
+
+def _find_readings(newest_first: Iterable[Segment], folder: pathlib.Path) -> list[Reading]:
+    """Return the readings of the newest downloaded segment that has any."""
+    for each in newest_first:
+        try:
+            readings = segment.read_header_at(folder / each.file).revision_readings
+        except errors.ArchiveError:
+            continue
+        if readings:
+            return [Reading(reading.revision, reading.began / 1e9) for reading in readings]
+    return []

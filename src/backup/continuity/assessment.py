@@ -7,7 +7,6 @@ snapshots, and what this unit remembers of the folder. Its result answers these 
 - Which backups are sound? One that is damaged or in doubt is restored only by its ID.
 - Was the folder left? Then its backups are not the newest ones. See `Listing.move`.
 - What continues what? Segments of another history are left out of the recovery points.
-- Does the archive have a gap that only a new backup can close?
 
 The right to write, retention, `latest`, `list-backups` and `health` all use that result.
 """
@@ -28,7 +27,7 @@ from backup.catalog.owner import EarlierCluster, FolderOwner
 from backup.catalog.write_access import Claimant
 from backup.continuity import forks, missing, reverted
 from backup.continuity.missing import Remembered
-from backup.pitr import archive, choice, recovery_points
+from backup.pitr import archive, choice
 from backup.pitr.archive import Place, Segment
 from backup.pitr.recovery_points import RebuildPlan, RecoveryPoints
 
@@ -157,10 +156,12 @@ class Assessment(msgspec.Struct, frozen=True, dict=True):
         trusted = self.listing.signed if self.stored.has_keys else self.listing.manifests
         return next((m for m in trusted if m.archive_verified_at is not None), None)
 
-    def plan_newest(self, *, replay: bool = True) -> RebuildPlan | None:
-        """Return the plan for the running cluster's newest data. See `current`."""
+    def plan_newest(
+        self, *, replay: bool = True, damaged: Collection[str] = ()
+    ) -> RebuildPlan | None:
+        """Return the plan for the running cluster's newest data. See `current` and `choose`."""
         wanted = choice.Newest(self.cluster_id, signed=self.stored.has_keys, replay=replay)
-        return None if self.mismatch else choice.find(self.points, wanted)
+        return None if self.mismatch else choice.find(self.points, wanted, damaged)
 
     def with_segments(self, segments: Sequence[Segment]) -> Assessment:
         """Return the assessment of the same listing together with its archive."""
@@ -175,14 +176,6 @@ class Assessment(msgspec.Struct, frozen=True, dict=True):
         if backup.taken_by == unit and backup.taken_at <= now + schedule.MAX_CLOCK_SKEW:
             return backup.taken_at
         return self.listing.time_of(backup)
-
-    @property
-    def gap_end(self) -> int:
-        """The revision that a backup must have to close the archive's last gap, or 0."""
-        if self.newest is None:
-            return 0
-        segments = self.points.timelines.get(self.cluster_id, ())
-        return recovery_points.find_gap_end(segments, self.newest.revision)
 
     @functools.cached_property
     def owner_record(self) -> FolderOwner:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
-from backup.catalog import write_access
+from backup.catalog import manifest, write_access
 from backup.pitr import choice
 
 if TYPE_CHECKING:
@@ -14,6 +14,8 @@ if TYPE_CHECKING:
     from backup.catalog.owner import Move
     from backup.continuity.assessment import Assessment
     from backup.pitr.recovery_points import RebuildPlan
+
+_SEGMENT_LOST = "a segment of the archive is missing, damaged or of another history"
 
 
 class Newer(NamedTuple):
@@ -28,6 +30,51 @@ class Newer(NamedTuple):
     snapshot_id: str = ""
     unit: str = ""
     move: Move | None = None
+
+
+class Unusable(NamedTuple):
+    """The newest data that the remote shows, if a plan cannot reach it.
+
+    Attributes:
+        backup_id: the backup in doubt that has it. It can be restored by this ID.
+    """
+
+    revision: int
+    cause: str
+    backup_id: str = ""
+
+
+def find_unusable(
+    found: Assessment, plan: RebuildPlan, damaged: Collection[str]
+) -> Unusable | None:
+    """Return the newest stored data of a plan's cluster, if that is later than the plan.
+
+    A cluster that went back in time has stored two histories. A plan rightly leaves one out.
+    """
+    listing = found.listing
+    cluster_id = plan.base.cluster_id
+    if cluster_id in listing.reverted | found.forked:
+        return None
+    is_signed = plan.base.id in listing.authentic
+    candidates = [
+        Unusable(m.revision, f"backup {m.id} is not used, because {doubt}", m.id)
+        for m in (listing.signed if is_signed else listing.manifests)
+        if m.cluster_id == cluster_id and (doubt := listing.doubt(m))
+    ]
+    candidates += (
+        Unusable(m.revision, f"backup {m.id} is damaged")
+        for m in listing.manifests
+        if m.cluster_id == cluster_id and m.id in damaged
+    )
+    candidates += (
+        Unusable(manifest.parse_id(each).revision, f"the manifest of backup {each} cannot be read")
+        for each in listing.unreadable
+        if each > plan.base.id
+    )
+    archived = max((s.last for s in found.points.timelines.get(cluster_id, ())), default=0)
+    candidates.append(Unusable(archived, _SEGMENT_LOST))
+    newest = max(candidates, key=lambda each: each.revision)
+    return newest if newest.revision > plan.revision else None
 
 
 def list_newer(found: Assessment, plan: RebuildPlan, damaged: Collection[str]) -> Iterator[Newer]:
@@ -53,9 +100,12 @@ def list_warnings(found: Assessment, plan: RebuildPlan, damaged: Collection[str]
     reach = (choice.find(found.points, choice.Newest(base.cluster_id), damaged) or plan).revision
     archived = max((s.last for s in found.points.timelines.get(base.cluster_id, ())), default=0)
     if archived > reach:
+        lost = f"revisions {reach + 1} to {archived}"
+        yield f"WARNING: {lost} cannot be restored, because {_SEGMENT_LOST}"
+    if base.compared is False and len(base.members) != 1 and choice.is_uncompared(base):
         yield (
-            f"WARNING: revisions {reach + 1} to {archived} cannot be restored, because a segment "
-            "of the archive is missing, damaged or of another history"
+            f"WARNING: backup {base.id} was never compared with the other members, so it has any "
+            "damage that its member had"
         )
     newer = listing.manifests[: listing.manifests.index(base)]
     if unsound := next((m for m in newer if listing.doubt(m) or m.id in damaged), None):

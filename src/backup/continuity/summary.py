@@ -18,6 +18,7 @@ def summarise(status: Status, found: Assessment, now: float) -> Status:
     """Return `status`, with the fields that describe the stored backups taken from `found`."""
     listing = found.listing
     newest = found.newest
+    last = next(iter(found.current), None)
 
     def taken_at(backup: Manifest | None) -> float:
         return found.taken_at(backup, status.unit, now) if backup else 0.0
@@ -37,6 +38,7 @@ def summarise(status: Status, found: Assessment, now: float) -> Status:
         write_denial=found.denial,
         mismatch=found.mismatch,
         newest=newest.id if newest else "",
+        doubted=last.id if last and listing.doubt(last) else "",
         newest_at=taken_at(newest),
         newest_revision=newest.revision if newest else 0,
         newest_seconds=newest.duration if newest else 0.0,

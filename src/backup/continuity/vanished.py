@@ -1,4 +1,4 @@
-"""Notices backups that are gone before their retention ended. There is no I/O here.
+"""Notices backups, copies and segments that are gone before their retention ended. No I/O.
 
 A backup may go for three reasons: retention, `delete-backup`, or an expiry rule of the store. The
 first is worked out again, and the second leaves a signed record (`owner.Deletions`). An expiry
@@ -8,6 +8,7 @@ the schedule and the archive need. A deletion that looks the same cannot be told
 
 from __future__ import annotations
 
+import bisect
 from typing import TYPE_CHECKING
 
 from msgspec import structs
@@ -16,14 +17,16 @@ from backup.catalog import listing as catalog_listing
 from backup.catalog import manifest
 from backup.continuity import expiry
 from backup.continuity.assessment import assess
+from backup.pitr import pruning, recovery_points
 from values import durations
 
 if TYPE_CHECKING:
-    from collections.abc import Collection
+    from collections.abc import Collection, Mapping, Sequence
 
     from backup.continuity.assessment import Assessment
     from backup.keeper_files import Config
     from backup.keeper_status import Status
+    from backup.pitr.archive import Segment
 
 REPORTED = durations.WEEK
 """Seconds for which a loss is reported, unless the operator accepts it or the backups return."""
@@ -31,10 +34,19 @@ _RULE_SLACK = 2 * durations.DAY  # a store applies its rule about daily, and in 
 _MAX_IDS = 1000
 
 
-def update(status: Status, before: Assessment | None, now: Assessment, config: Config) -> Status:
+def update(
+    status: Status,
+    before: Assessment | None,
+    now: Assessment,
+    config: Config,
+    copies: Collection[str] = (),
+) -> Status:
     """Return the status after a listing. `before` is this unit's previous one, if it is elected.
 
     Other units may have other options for a while, so they notice only a folder that is emptied.
+
+    `copies` are results of `find_copies` from before the listing. They count only if the primary
+    remote still has the backup, because `delete-backup` deletes both.
     """
     listing = now.listing
     at = listing.listed_at
@@ -49,12 +61,45 @@ def update(status: Status, before: Assessment | None, now: Assessment, config: C
     is_open = deletions.accepted_at < status.vanished_at > at - REPORTED
     known = set(status.vanished) if is_open else set[str]()
     found -= {*known, *deletions.ids}
-    missing = (known | found) - {each.id for each in listing.manifests}
+    present = {each.id for each in listing.manifests}
+    lost_copies = len(present.intersection(copies))
     return structs.replace(
         status,
-        vanished=tuple(sorted(missing)[-_MAX_IDS:]),
-        vanished_at=at if found else status.vanished_at,
+        vanished=tuple(sorted((known | found) - present)[-_MAX_IDS:]),
+        vanished_copies=(status.vanished_copies if is_open else 0) + lost_copies,
+        vanished_segments=status.vanished_segments if is_open else 0,
+        vanished_at=at if found or lost_copies else status.vanished_at,
     )
+
+
+def find_copies(before: Assessment, now: Assessment, config: Config) -> set[str]:
+    """Return the IDs of the backups that have left the secondary remote between two listings."""
+    found = _find_gone(before, now) if _is_comparable(before, now) else set[str]()
+    return set() if _fits_rule(found, now, config) else found
+
+
+def count_segments(
+    known: Mapping[int, float], listed: Sequence[Segment], config: Config, now: float
+) -> int:
+    """Return how many known segments have a last revision that the archive no longer has.
+
+    `known` maps the last revision of each segment to the Unix time at which it ended. `listed` is
+    the cluster's archive, sorted by name. If `archive-retention` keeps everything, an expiry rule
+    may delete what is a day old.
+    """
+    since = now - (config.archive_retention or durations.DAY)
+    ends = sorted(each.ended for each in listed)
+    if len(ends) > pruning.MAX_SEGMENTS // 2:  # Their number may have expired the oldest.
+        since = max(since, ends[-(pruning.MAX_SEGMENTS // 2)])
+    runs = recovery_points.split_at_gaps(each for each in listed if not each.is_empty)
+    firsts = [run[0].first for run in runs]
+    lasts = [max(each.last for each in run) for run in runs]
+
+    def is_listed(revision: int) -> bool:
+        index = bisect.bisect_right(firsts, revision) - 1
+        return index >= 0 and revision <= lasts[index]
+
+    return sum(ended > since and not is_listed(last) for last, ended in known.items())
 
 
 def _is_comparable(before: Assessment, now: Assessment) -> bool:

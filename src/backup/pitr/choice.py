@@ -90,7 +90,7 @@ def choose(points: RecoveryPoints, wanted: Wanted, damaged: Collection[str] = ()
     if isinstance(wanted, Revision):
         if wanted.at is not None:
             intact = _cut_after(intact, wanted.at)
-        return intact.plan_rebuild(wanted.revision, wanted.cluster_id, wanted.auth)
+        return _plan_revision(intact, wanted)
     backups = _list_sound(points.listing, wanted, damaged)
     if not wanted.replay:
         return RebuildPlan(backups[0].revision, backups[0])
@@ -104,6 +104,32 @@ def find(
     with contextlib.suppress(RecoveryPointError):
         return choose(points, wanted, damaged)
     return None
+
+
+def is_uncompared(backup: Manifest) -> bool:
+    """Return whether no majority of the members is known to have had a backup's data.
+
+    A release that did not record the comparison made one with each verification.
+    """
+    if backup.source_confirmed or backup.compared:
+        return False
+    return backup.verified_at is None or backup.compared is False
+
+
+def _plan_revision(points: RecoveryPoints, wanted: Revision) -> RebuildPlan:
+    """Return the cheapest plan, unless a compared backup gives the same data instead."""
+    plan = points.plan_rebuild(wanted.revision, wanted.cluster_id, wanted.auth)
+    base = plan.base
+    if not is_uncompared(base):
+        return plan
+    trusted = points.trusted_backups(base.cluster_id)  # A forgery can claim any comparison.
+    same = (m for m in trusted if auth_history.state_of(m) == auth_history.state_of(base))
+    compared = {m.id for m in same if not is_uncompared(m)}
+    if compared:
+        checked = points.without({m.id for m in points.listing.manifests} - compared)
+        with contextlib.suppress(RecoveryPointError):
+            return checked.plan_rebuild(wanted.revision, base.cluster_id, wanted.auth)
+    return plan
 
 
 def _cut_after(points: RecoveryPoints, at: float) -> RecoveryPoints:
@@ -145,7 +171,8 @@ def _list_sound(listing: Listing, wanted: Newest, damaged: Collection[str]) -> l
 def _plan_newest(points: RecoveryPoints, backups: list[Manifest]) -> RebuildPlan:
     """Return the plan that follows the archive as far as it continues the first of `backups`.
 
-    It starts from the last verified backup instead if that gives the same data.
+    It starts from an earlier backup instead if that gives the same data, and is better checked.
+    The first choice is the last backup that was both verified and compared with the members.
     """
     newest = backups[0]
     segments = points.timelines.get(newest.cluster_id, [])
@@ -154,13 +181,16 @@ def _plan_newest(points: RecoveryPoints, backups: list[Manifest]) -> RebuildPlan
     ending = sorted((s for s in segments if s.last == revision), key=lambda s: s.ended)
     plan = RebuildPlan(revision, newest, chain, tuple(ending))
 
-    verified = next((each for each in backups if each.verified_at is not None), newest)
-    if verified is newest or auth_history.state_of(verified) != auth_history.state_of(newest):
-        return plan
-    longer = recovery_points.segment_chain(segments, verified.revision, revision)
-    if (longer[-1].last if longer else verified.revision) < revision:
-        return plan
-    return structs.replace(plan, base=verified, segments=longer)
+    verified = [each for each in backups if each.verified_at is not None]
+    compared = [each for each in verified if not is_uncompared(each)]
+    for base in (*compared[:1], *verified[:1]):
+        if base is newest or (is_uncompared(base) and not is_uncompared(newest)):
+            break
+        if auth_history.state_of(base) == auth_history.state_of(newest):
+            longer = recovery_points.segment_chain(segments, base.revision, revision)
+            if (longer[-1].last if longer else base.revision) >= revision:
+                return structs.replace(plan, base=base, segments=longer)
+    return plan
 
 
 def _is_named(backup_id: str, name: str) -> bool:

@@ -7,9 +7,10 @@ name and a size for each upload. It is deleted whenever it could be incomplete.
 from __future__ import annotations
 
 import contextlib
+import math
 import pathlib
 import time
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 
 import msgspec
 
@@ -27,6 +28,8 @@ _MAX_BYTES = 2 << 20  # about 13,000 lines; the older half is then dropped
 _ONE_REQUEST = 1000  # objects in one page of an S3 listing
 _SEGMENTS_PER_HOUR = 2500
 _MAX_AGE = 86400.0
+CHECK_INTERVAL = 150.0
+"""Seconds between two checks of an archive, for each request that its listing takes."""
 
 
 def append(path: pathlib.Path, segment: Segment) -> None:
@@ -87,13 +90,19 @@ def listing_lifetime(count: int) -> float:
     return 0.0 if count <= _ONE_REQUEST else min(3600 * count / _SEGMENTS_PER_HOUR, _MAX_AGE)
 
 
+def check_interval(count: int) -> float:
+    """Return the seconds between two checks that an archive of `count` segments is complete."""
+    return CHECK_INTERVAL * max(math.ceil(count / _ONE_REQUEST), 1)
+
+
 class CachedListing:
     """An archive's last listing, with this unit's uploads and deletions since.
 
-    Changes by anyone else appear after at most `listing_lifetime`.
+    Changes by anyone else appear after at most `lifetime(count)` seconds.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, lifetime: Callable[[int], float] = listing_lifetime) -> None:
+        self._lifetime = lifetime
         self._packed = b""  # A third of the size of the objects, which are seldom needed.
         self._added: list[Segment] = []
         self._deleted: set[Segment] = set()
@@ -127,7 +136,7 @@ class CachedListing:
             found = tuple(sorted(current, key=lambda each: each.name))
         else:
             found = archive.list_segments()
-            self._expires = time.monotonic() + listing_lifetime(len(found))
+            self._expires = time.monotonic() + self._lifetime(len(found))
         self._packed = msgspec.msgpack.encode(found)
         self._settings = settings
         self._added = []

@@ -15,13 +15,12 @@ import itertools
 import logging
 import pathlib
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 import msgspec
 from msgspec import structs
 
 import errors
-from backup.catalog.repository import Catalog
 from backup.catalog.signing import Keys
 from backup.pitr import archive, choice
 from backup.pitr.recovery_points import RecoveryPoints
@@ -66,14 +65,15 @@ class _End(msgspec.Struct, frozen=True):
 def archive_missing_revisions(
     data_dir: pathlib.Path,
     stamp: Stamp,
-    catalog: Catalog,
+    read_points: Callable[[int], RecoveryPoints],
     recorded: archive.Archive,
     keys: Keys,
     folder: pathlib.Path,
 ) -> int:
     """Add to the archive the revisions that a stopped member has and the archive lacks.
 
-    `data_dir` is only read. `folder` is an empty private folder to work in.
+    `data_dir` is only read. `read_points` returns what the remote can restore of a cluster ID, as
+    `backup.continuity.assessment` finds it. `folder` is an empty private folder to work in.
 
     Returns:
         The revision at which the archive ends, or 0 if the member has no data.
@@ -94,7 +94,7 @@ def archive_missing_revisions(
         stopped = min(database.lstat().st_mtime, time.time())
         with bbolt.File(database) as file:
             try:
-                end = _find_end(catalog, recorded, cluster_id, folder)
+                end = _find_end(read_points(cluster_id), recorded, cluster_id, folder)
             except RemoteError as error:
                 after = max(bbolt.compacted_revision(file), bbolt.revision(file) - _BLIND)
                 end = _End(after, stopped)
@@ -140,7 +140,7 @@ def warn_about_log(data_dir: pathlib.Path) -> None:
 
 
 def _find_end(
-    catalog: Catalog, recorded: archive.Archive, cluster_id: int, folder: pathlib.Path
+    found: RecoveryPoints, recorded: archive.Archive, cluster_id: int, folder: pathlib.Path
 ) -> _End:
     """Return where a cluster's restorable history ends.
 
@@ -149,10 +149,9 @@ def _find_end(
             for example, looks like an empty remote.
         errors.ArchiveError: the archive holds another history of the cluster.
     """
-    listing = catalog.read()
+    listing = found.listing
     if cluster_id in listing.reverted:
         raise errors.ArchiveError("it went back in time, so it does not continue the archive")
-    found = RecoveryPoints(listing, recorded.list_segments(cluster_id))
     plan = choice.find(found, choice.Newest(cluster_id, signed=True))
     if plan is None:
         raise RemoteError(

@@ -17,6 +17,7 @@ from backup import archiver_status, keeper_files, keeper_status
 from backup.admin import current_status
 from backup.admin.current_status import CurrentStatus
 from backup.catalog import listing, manifest
+from backup.continuity.promise import Reading
 from backup.local.store import LocalStore
 from backup.standby import status as standby_status
 from cluster.model import advisory, generation, repair, upgrade_record, versions
@@ -25,6 +26,7 @@ from cluster.model.mode import Stage
 from cluster.status import repairs
 from commands.framework import registry
 from commands.framework.result import CommandResult
+from etcd.admin import check_request
 from etcd.admin import health as admin_health
 from etcd.faults import check_reports
 from etcd.release import staging
@@ -50,6 +52,7 @@ _DETAILS = ("healthy", "consistency", "version")
 """The details that an action returns as results of their own. `format=json` has all of them."""
 _RECENT_DAYS = 7
 _NO_REMOTE = "No remote is configured"
+_UNTESTED_REMOTE = "the remote has not passed its test"
 
 
 @registry.shared("health", "health")
@@ -92,7 +95,9 @@ def _check_cluster(host: Host, mode_keys: Mapping[str, str], now: float) -> Comm
             client, host.config.quota, days, config.free_bytes if config else None
         )
         overdue = describe_overdue_checks(client, found, host.config.member, now)
-    at_risk, backups = _check_backups(host, config, found)
+        current = _check_remote(host, client, config, found)
+    at_risk = _describe_risk(config, current)
+    backups = _describe_backups(config, current, found)
     events = repair_log.read()
     extra = {**mode_keys, **backups}
     extra["repairs"] = repairs.to_text(each for each in events if each.kind != repair.REQUESTED)
@@ -103,7 +108,8 @@ def _check_cluster(host: Host, mode_keys: Mapping[str, str], now: float) -> Comm
     saved = unit_status.FILE.read()
     # The advice on the version also covers the other members, and names the risk.
     advice = [each for each in saved.advisories if each.topic is not Topic.OUTDATED]
-    advice += [Advisory(Topic.OUTDATED, found.version_advice), *advisories.check_machine(unit)]
+    advice += [Advisory(Topic.OUTDATED, found.version_advice)]
+    advice += advisories.check_machine(unit, current.status)
     verdict, *facts = found.to_text().split("\n")
     head = [verdict, *_list_next_steps(found, saved, unit)]
     head += [f"at risk if every machine is lost: {at_risk}", *_list_recent(events, now)]
@@ -161,42 +167,90 @@ def _to_result(
     return CommandResult(text, data, data, "summary", ok=ok)
 
 
-def _check_backups(
-    host: Host, config: keeper_files.Config | None, cluster: Health
-) -> tuple[str, dict[str, str]]:
-    """Return which writes can be lost, and the results that describe the backups."""
-    current = CurrentStatus(keeper_status.FILE.read())
-    if config:
-        cluster_id = cluster.cluster_id or _read_cluster_id(host)
-        unknown = not archiver_status.FILE.read().stored_until(time.time())
-        current = current_status.read(config, current.status, cluster_id, with_archive=unknown)
+def _check_remote(
+    host: Host, client: Client, config: keeper_files.Config | None, cluster: Health
+) -> CurrentStatus:
+    """Check what the remote holds. If its archive has a hole, have the keeper close that."""
+    status = keeper_status.FILE.read()
+    if config is None or config.off:
+        return CurrentStatus(status)
+    readings: list[Reading] = []
+    if cluster.quorum:
+        with contextlib.suppress(errors.EtcdError):
+            asked_at = time.time()
+            readings.append(Reading(client.revision(), asked_at))
+    cluster_id = cluster.cluster_id or _read_cluster_id(host)
+    archiver = archiver_status.FILE.read()
+    is_archiving = archiver.is_active(time.time()) and archiver.cluster_id == cluster_id
+    uploaded = archiver.stored if is_archiving else 0
+    current = current_status.read(config, status, cluster_id, readings, uploaded)
+    if readings and config.archive_interval and (promised := current.promise):
+        # Only the archiver's unit can tell lost segments from segments that are not uploaded yet.
+        is_late = readings[0].at - promised.until > 2 * config.archive_interval
+        if promised.hole_end or is_late:
+            check_request.send(client)
+    return current
+
+
+def _describe_backups(
+    config: keeper_files.Config | None, current: CurrentStatus, cluster: Health
+) -> dict[str, str]:
+    """Return the results that describe the backups."""
     status = current.status
     if cluster.comparison and cluster.comparison.revisions:  # The keeper's is seconds old.
         status = structs.replace(status, revision=max(cluster.comparison.revisions.values()))
-    archiver = archiver_status.FILE.read()
     now = time.time()
     text = keeper_files.unresponsive_message(now) or status.summary(now)
     local = describe_local_snapshots(config, status, now) if config else ""
-    if config and local and config.off:
+    if config and not config.remote and _has_untested_remote():
+        text = f"No backups are taken, because {_UNTESTED_REMOTE}"
+    elif config and local and config.off:
         text = "Scheduled backups to the remote are off" if config.remote else _NO_REMOTE
-    archived = archiver.summary(now, status) or current.archive_note
-    found = {"backups": "\n".join(filter(None, (text, archived)))}
+    lines = [text]
+    archiver = archiver_status.FILE.read()
+    if archiver.error or not current.problem:  # Otherwise it would vouch for an unchecked remote.
+        lines.append(archiver.summary(now, status))
+    if current.unread:
+        lines.append(f"segments that were found, but are too many to download: {current.unread}")
+    found = {"backups": "\n".join(filter(None, lines))}
     if remote := _describe_remotes():
         found["remote"] = remote
     if local:
         found["local-snapshots"] = local
-    seconds = archiver_status.seconds_at_risk(status, archiver, now, current.archived_until)
-    return _describe_risk(config, seconds), found
+    return found
 
 
-def _describe_risk(config: keeper_files.Config | None, seconds: float) -> str:
+def _describe_risk(config: keeper_files.Config | None, current: CurrentStatus) -> str:
+    """Return which writes a restore from the remote would lack."""
     if config is None or not config.remote:
-        return "all data, because there is no remote for backups"
+        why = _UNTESTED_REMOTE if _has_untested_remote() else "there is no remote for backups"
+        return f"all data, because {why}"
     if config.off:
         return "all writes since the last create-backup, because scheduled backups are off"
-    if math.isinf(seconds):
-        return "all writes since the cluster was created or restored, because no backup has them"
-    return f"at most the last {listing.format_duration(math.ceil(seconds))} of writes"
+    if current.promise is None:
+        return f"unknown, because the remote could not be checked: {current.problem}"
+    if not current.promise.revision:
+        text = "all writes since the cluster was created or restored, because no backup has them"
+    elif not current.promise.until:
+        text = f"the writes after revision {current.promise.revision}. A clock is wrong"
+    else:
+        seconds = math.ceil(max(time.time() - current.promise.until, 0.0))
+        text = f"at most the last {_format_bound(seconds)} of writes"
+    if current.problem:
+        text += f". The archive is not counted, as it could not be checked: {current.problem}"
+    return text
+
+
+def _format_bound(seconds: int) -> str:
+    """Format a duration like `listing.format_duration`, but round it up."""
+    units = ((120, 1), (7200, 60), (172800, 3600))
+    size = next((size for limit, size in units if seconds < limit), 86400)
+    return listing.format_duration(math.ceil(seconds / size) * size)
+
+
+def _has_untested_remote() -> bool:
+    """Return whether a remote is configured, but the keeper does not use it yet."""
+    return keeper_files.SECRETS.read().chosen is not None
 
 
 def _describe_remotes() -> str:
@@ -286,5 +340,5 @@ def describe_local_snapshots(
         text += ". No more are taken"
     elif status.local_error:
         text += f". The last attempt failed: {status.local_error}"
-    advice = "" if config.remote else ", so set up a remote"
+    advice = "" if config.remote or _has_untested_remote() else ", so set up a remote"
     return f"{text}. They do not survive the loss of the machines{advice}"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import pathlib
-from collections.abc import Generator, Mapping
+from collections.abc import Callable, Generator, Mapping
 from typing import Any
 
 import msgspec
@@ -20,10 +20,12 @@ from cluster.access.model import CHARM_PREFIX
 from cluster.model.generation import PointInTime, Snapshot, UnitSnapshot
 from commands.framework import parameters
 from commands.framework.action_base import ActionError, CharmInterface
+from commands.recovery import restore_latest
 from hook.backups import remotes
-from hook.backups.sources import RestoreSources
+from hook.backups.manager import Backups
+from hook.backups.sources import ChosenSource, RestoreSources
 from hook.context.unit import Node
-from hook.lifecycle import install, installed_releases
+from hook.lifecycle import admin_command, install, installed_releases
 from hook.restore import local_file, propose, sharing, space_checks
 from values import juju_run
 from values.juju_run import format_params
@@ -48,6 +50,7 @@ class RestoreSource(msgspec.Struct, frozen=True):
         file: the verified file, if the source is one.
         warnings: sentences about data that the restore leaves out.
         left_out: for a plain backup, the number of later revisions, if that is known.
+        follows_cluster: it is the running cluster's newest data, so clients may still add to it.
     """
 
     detail: Snapshot
@@ -56,11 +59,14 @@ class RestoreSource(msgspec.Struct, frozen=True):
     file: VerifiedFile | None = None
     warnings: tuple[str, ...] = ()
     left_out: int | None = None
+    follows_cluster: bool = False
 
     @property
     def fingerprint(self) -> str:
         """Return a string that identifies the data to restore. Different data changes it."""
         detail = self.detail
+        if self.follows_cluster:
+            return f"latest:{detail.extra_state}"
         content = detail.cluster if isinstance(detail, PointInTime) else detail.sha256
         content = self.file.fingerprint if self.file else content
         return f"{content}:{detail.revision}:{detail.extra_state}"
@@ -102,20 +108,34 @@ def open_source(
 
 def _stored_source(charm: CharmInterface, node: Node, params: Mapping[str, Any]) -> RestoreSource:
     """Return the backup or the point in time that the parameters name."""
-    sources = RestoreSources(charm.build_backups(node))
+    backups = charm.build_backups(node)
+    sources = RestoreSources(backups)
     guarded = _guards_keys(node, params)
     backup_id = params.get("backup-id", "")
-    detail, target, warnings, is_empty = sources.select(
-        backup_id,
-        params.get("revision", 0),
-        params.get("time", ""),
-        params.get("cluster-name", ""),
-        check_keys=guarded,
-    )
-    if target.newer:
-        raise _refuse_older(node, params, target)
-    if is_empty and guarded:
-        raise _refuse_empty(node, params, target.plan.description)
+
+    def select() -> ChosenSource:
+        point = params.get("revision", 0), params.get("time", "")
+        return sources.select(
+            backup_id, *point, params.get("cluster-name", ""), check_keys=guarded
+        )
+
+    chosen = select()
+    wanted = chosen.target.running_revision
+    is_preview = params.get("dry-run") or params.get(admin_command.PREVIEW_KEY)
+    obstacle = restore_latest.find_obstacle(backups) if wanted else ""
+    must_save = wanted > chosen.target.plan.revision and not obstacle
+    if must_save and not is_preview:
+        chosen, obstacle = _save_last_writes(backups, chosen, select)
+    detail, target, warnings, is_empty = chosen
+    if must_save and is_preview:
+        target = structs.replace(target, later_revisions=None)
+        is_empty = False
+    else:
+        if target.newer:
+            raise _refuse_older(node, params, target)
+        if is_empty and guarded:
+            raise _refuse_empty(node, params, target.plan.description)
+        _check_reach(node, params, target, min(wanted, target.running_revision), obstacle)
     space_checks.check_quota(node, detail.size)
     taken = f"that backup was taken at {backup_time(detail.id)}" if backup_id else ""
     current = node.peers.generation()
@@ -124,6 +144,7 @@ def _stored_source(charm: CharmInterface, node: Node, params: Mapping[str, Any])
     notes = [
         target.description,
         taken,
+        _describe_saving(node, params, target) if must_save and is_preview else "",
         "also left out: every write since the last restore or recovery" if superseded else "",
         sources.ownership_note(detail),
         _NO_KEYS if is_empty else "",
@@ -135,7 +156,33 @@ def _stored_source(charm: CharmInterface, node: Node, params: Mapping[str, Any])
             notes.append(f"the file is on {detail.unit}, so it is checked only later")
         detail = structs.replace(detail, url=sharing.choose_share_url(node, detail.unit))
     left_out = target.later_revisions if backup_id else None
-    return RestoreSource(detail, tuple(notes), warnings=warnings, left_out=left_out)
+    return RestoreSource(
+        detail, tuple(notes), warnings=warnings, left_out=left_out, follows_cluster=bool(wanted)
+    )
+
+
+def _save_last_writes(
+    backups: Backups, chosen: ChosenSource, select: Callable[[], ChosenSource]
+) -> tuple[ChosenSource, str]:
+    """Store the writes that the running cluster has, through the archive or else in a backup.
+
+    Return the newest data afterwards, and why it may still lack some of them, or "".
+    """
+    wanted = chosen.target.running_revision
+    if restore_latest.await_archive(backups, chosen.target):
+        chosen = select()
+        if chosen.target.plan.revision >= wanted and not chosen.target.unusable:
+            return chosen, ""
+    obstacle = restore_latest.back_up(backups)
+    return select(), obstacle
+
+
+def _describe_saving(node: Node, params: Mapping[str, Any], target: RestoreTarget) -> str:
+    return (
+        f"the cluster is at revision {target.running_revision}. The restore first saves those "
+        f"writes, and includes them. To go back to revision {target.plan.revision} instead, start "
+        f"with {_preview_plan(node, params, target)}"
+    )
 
 
 def _file_notes(file: VerifiedFile, params: Mapping[str, Any]) -> tuple[str, ...]:
@@ -185,7 +232,7 @@ def _refuse_empty(node: Node, params: Mapping[str, Any], name: str, hint: str = 
 def _refuse_older(node: Node, params: Mapping[str, Any], target: RestoreTarget) -> ActionError:
     """Return the error for data that the charm chose, although newer data can be restored."""
     plan = target.plan
-    others = {name: value for name, value in params.items() if name not in ("backup-id", "time")}
+    others = _without_source(params)
     sentences = [
         f"The data that the charm chose ends at revision {plan.revision}, but there is newer "
         "data. Nothing was changed"
@@ -201,10 +248,37 @@ def _refuse_older(node: Node, params: Mapping[str, Any], target: RestoreTarget) 
         source = {"backup-id": each.snapshot_id} if each.unit else {"time": "latest"}
         command = _preview(node, {**source, **others})
         sentences.append(f"To restore revision {each.revision}, {where}, start with {command}")
-    source = {"revision": plan.revision} if plan.segments else {"backup-id": plan.base.id}
-    command = _preview(node, {**others, **source})
+    command = _preview_plan(node, params, target)
     sentences.append(f"To restore revision {plan.revision} anyway, start with {command}")
     return ActionError(". ".join(sentences))
+
+
+def _check_reach(
+    node: Node, params: Mapping[str, Any], target: RestoreTarget, running: int, obstacle: str
+) -> None:
+    """Raise `ActionError` if `time=latest` falls short of the remote, or of the running cluster.
+
+    `running` is the revision that the cluster had, and `obstacle` why that was not saved.
+    """
+    revision = target.plan.revision
+    unusable = target.unusable
+    if unusable is None and running <= revision:
+        return
+    sentences = [f"The newest data that can be restored ends at revision {revision}"]
+    choices: list[str] = []
+    if running > revision:
+        why = f", and those writes were not saved: {obstacle}" if obstacle else ""
+        sentences.append(f"The running cluster is at revision {running}{why}")
+        snapshot = juju_run.quoted(node.application, "snapshot")
+        choices.append(f"To keep the cluster's present data in a file, run {snapshot}")
+    if unusable:
+        sentences.append(f"The remote had revision {unusable.revision}, but {unusable.cause}")
+    if unusable and unusable.backup_id:
+        command = _preview(node, {**_without_source(params), "backup-id": unusable.backup_id})
+        choices.append(f"To restore that backup despite the doubt, start with {command}")
+    command = _preview_plan(node, params, target)
+    choices.append(f"To restore revision {revision} anyway, start with {command}")
+    raise ActionError(". ".join((*sentences, "Nothing was changed", *choices)))
 
 
 def check_unit_is_up(node: Node, detail: UnitSnapshot) -> None:
@@ -216,6 +290,18 @@ def check_unit_is_up(node: Node, detail: UnitSnapshot) -> None:
             "Nothing was changed. Start that machine, or choose another unit's snapshot from "
             "list-backups"
         )
+
+
+def _without_source(params: Mapping[str, Any]) -> dict[str, Any]:
+    left_out = ("backup-id", "time", admin_command.PREVIEW_KEY, admin_command.CONFIRMED_KEY)
+    return {name: value for name, value in params.items() if name not in left_out}
+
+
+def _preview_plan(node: Node, params: Mapping[str, Any], target: RestoreTarget) -> str:
+    """Return the quoted command for a dry run that names exactly the data of a target."""
+    plan = target.plan
+    source = {"revision": plan.revision} if plan.segments else {"backup-id": plan.base.id}
+    return _preview(node, {**_without_source(params), **source})
 
 
 def _preview(node: Node, params: Mapping[str, Any]) -> str:

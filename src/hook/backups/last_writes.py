@@ -22,6 +22,7 @@ from backup import create, keeper_files, keeper_status
 from backup.admin import current_status
 from backup.continuity.assessment import Assessment
 from backup.pitr import archive, auth_history, tail
+from backup.pitr.recovery_points import RecoveryPoints
 from backup.remote import rclone
 from backup.remote.error_map import RemoteError
 from cluster.model.view import Fault, Service
@@ -222,5 +223,9 @@ def _archive_tail(
     """Call `tail.archive_missing_revisions` for the keeper's folder."""
     keys = config.signing_keys()
     recorded = archive.Archive(remote, config.folder, keys=keys)
-    catalog = config.catalog(remote)
-    return tail.archive_missing_revisions(data_dir, stamp, catalog, recorded, keys, folder)
+
+    def read_points(cluster_id: int) -> RecoveryPoints:
+        found = current_status.assess_folder(config, remote, cluster_id)
+        return found.with_segments(recorded.list_segments(cluster_id)).points
+
+    return tail.archive_missing_revisions(data_dir, stamp, read_points, recorded, keys, folder)

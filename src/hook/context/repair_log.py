@@ -9,10 +9,12 @@ from __future__ import annotations
 
 import contextlib
 import logging
+import time
 from typing import TYPE_CHECKING
 
 import msgspec
 
+from backup import archiver_status
 from cluster.model import repair
 from cluster.model.repair import Repair
 from keeper.maintenance import store as maintenance_store
@@ -76,12 +78,21 @@ def _published(node: Node) -> Iterator[Repair]:
             yield from _CODEC.read_json(node.peers.extras(unit.name).get(_KEY, "{}")).repairs
 
 
+def _may_have_gap_since(at: float) -> bool:
+    """Return False if this unit's archiver has skipped nothing since a Unix time.
+
+    It may have received the compacted changes already, and only not have uploaded them.
+    """
+    archiver = archiver_status.FILE.read()
+    return not archiver.is_active(time.time()) or archiver.gap_at >= at
+
+
 def _nospace_repairs(unit: str) -> Iterator[Repair]:
     """Yield the repairs of the keeper, which cannot write to the log itself."""
     report = maintenance_store.REPORT.read()
     if at := report.compacted_at:
         yield Repair(int(at), "nospace", "compacted old revisions", "the database needed room")
-    if at := report.unarchived_at:
+    if (at := report.unarchived_at) and _may_have_gap_since(at):
         cause = "writes could not wait for the archive, which may have a gap. Check the backups"
         yield Repair(int(at), "history", "discarded history that was not archived", cause)
     for at in report.recoveries:

@@ -133,6 +133,18 @@ class Poller:
             missed = next((m for m in self._samples if m.revision > received), None)
         return missed is not None and time.time_ns() - max(missed.ended, since) > _MAX_LAG * 1e9
 
+    def find_bounds(self, revision: int) -> tuple[float, float]:
+        """Return two Unix times from the polls that `take_revisions` has not removed.
+
+        A revision has every write that was acknowledged before the first time, which is 0 if that
+        is unknown. It was written before the second, which is infinity if that is unknown.
+        """
+        with self._lock:
+            samples = tuple(self._samples)
+        before = max((m.began for m in samples if m.revision <= revision), default=0)
+        after = min((m.ended for m in samples if m.revision > revision), default=math.inf)
+        return before / 1e9, after / 1e9
+
     def take_revisions(self, received: int) -> tuple[RevisionReading, ...]:
         """Remove and return the readings for a segment that ends at revision `received`."""
         self._spooled = received

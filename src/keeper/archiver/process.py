@@ -66,7 +66,6 @@ _BLOCKED_READ = 0.001
 _BATCH_DELAY = 0.1  # seconds to let changes accumulate, which saves the CPU cost of wake-ups
 _DRAIN = 6.0  # seconds for the last segment to be written and uploaded before the process exits
 _RETRY = (1.0, 30.0)  # seconds between attempts: initial and maximum backoff
-_NO_SPACE = "this unit has no disk space for more archive segments"
 _ERRORS = (errors.EtcdError, RemoteError, OSError)
 
 
@@ -172,7 +171,7 @@ class Archiver:
         """
         while self._spool.is_full():
             self._advance(catching_up_from=0)
-            self._report("" if self._spool.error else _NO_SPACE)
+            self._report("" if self._spool.error else self._spool.describe_full())
             self._host.clock.sleep(_RETRY[0])
         self._identify_cluster()
         end = ArchivePosition(self._progress.last, self._progress.until)
@@ -182,10 +181,6 @@ class Archiver:
         now = self._host.clock.time()
         chosen = start.choose_start(end, self._base, head, self._can_watch, now)
         self._advance(last=chosen.last, until=chosen.until, head=head, abandoned=False)
-        if chosen.last < head:
-            status = self.reporter.status
-            since = status.backlog_since if status.stored < status.backlog_end else chosen.until
-            self._publish_status(backlog_end=head, backlog_since=since)
         if chosen.gap_end == chosen.last:  # The next segment is the first after a gap.
             self._advance(previous="", header_due=True)
         if chosen.gap:
@@ -333,6 +328,7 @@ class Archiver:
             self._poller.read_auth(self._client, writer.last)
         self._check_auth()
         progress = self._progress
+        complete_until, written_by = self._poller.find_bounds(writer.last)
         header = segment.Header(
             cluster_id=self._here.cluster_id,
             member_id=self._here.member_id,
@@ -355,11 +351,12 @@ class Archiver:
         seen = header.ended / 1e9 - _BATCH_DELAY  # later changes may still be unread
         if header.revision_readings:
             seen = max(seen, header.revision_readings[-1].began / 1e9)
-        until = max(seen, progress.until)
+        # If the watch lags, its changes arrive long after they were written.
+        until = max(min(seen, written_by), progress.until)
         name = archive.Segment(
             header.cluster_id, header.first, header.last, progress.until, until, sha256[:32]
         ).signed(self._keys, self._host.clock.time())
-        self.reporter.record_segment(header.last)
+        self.reporter.record_segment(header.last, complete_until)
         self._spool.add(name, self._spool.folder / "next")
         self._advance(last=header.last, until=until, previous=sha256, header_due=False)
 
@@ -396,7 +393,9 @@ class Archiver:
 
     def _publish_status(self, **changes: object) -> None:
         head = max(self._poller.head, self._progress.head)
-        self.reporter.publish(self._host.clock.time(), self._progress.last, head, **changes)
+        last = self._progress.last
+        self.reporter.record_reading(last, self._poller.find_bounds(last)[0])
+        self.reporter.publish(self._host.clock.time(), last, head, **changes)
 
 
 def main() -> int:
@@ -491,9 +490,16 @@ class Reporter:
         self._spool = spool
         self._publish = publish
         self._arrivals: dict[int, float] = {}  # `open_since` of each spooled segment, by its end
+        self._readings: dict[int, float] = {}  # see `record_reading`
 
-    def record_segment(self, last: int) -> None:
+    def record_reading(self, revision: int, at: float) -> None:
+        """Record that a revision has every write acknowledged before a Unix time, unless 0."""
+        if at:
+            self._readings[revision] = at
+
+    def record_segment(self, last: int, complete_until: float) -> None:
         """Record that the open segment, which ends at the revision `last`, is in the spool."""
+        self.record_reading(last, complete_until)
         if self.open_since:
             self._arrivals[last] = self.open_since
         self.open_since = 0.0
@@ -505,6 +511,8 @@ class Reporter:
         waiting = spool.waiting()
         stored = (spool.uploaded_revision or status.stored) if waiting else last
         self._arrivals = {end: at for end, at in self._arrivals.items() if end > stored}
+        covered = [at for end, at in self._readings.items() if end <= stored]
+        self._readings = {end: at for end, at in self._readings.items() if end > stored}
         self.status = structs.replace(
             status,
             at=now,
@@ -513,6 +521,7 @@ class Reporter:
             wanted=min(status.wanted, now),
             head=head,
             stored=stored,
+            stored_until=min(max(covered, default=status.stored_until), now),
             waiting_since=min(self._arrivals.values(), default=self.open_since),
             pending=len(waiting),
             error=self.error or spool.error,

@@ -99,7 +99,16 @@ class Spool:
         for path in self.folder.glob("*/*"):
             with contextlib.suppress(FileNotFoundError):  # it has just been uploaded
                 size += path.stat().st_size
-        return size > _MAX_SIZE or files.missing_bytes(self.folder, 0, margin=_MIN_FREE) > 0
+        return size > _MAX_SIZE or self._lacks_space()
+
+    def describe_full(self) -> str:
+        """Return why the spool `is_full`."""
+        if self._lacks_space():
+            return "this unit has no disk space for more archive segments"
+        return "the remote accepts the changes more slowly than clients write them"
+
+    def _lacks_space(self) -> bool:
+        return files.missing_bytes(self.folder, 0, margin=_MIN_FREE) > 0
 
     def run(self) -> None:
         """Upload segments as they arrive, forever. Retry failed uploads with backoff."""

@@ -112,8 +112,8 @@ class BackupFolder:
         """Include a backup that this unit has just stored."""
         self._use(self._listing.with_backup(manifest))
 
-    def delete(self, ids: Collection[str]) -> str:
-        """Delete backups and leftovers. Return why the store does not permit that, or ""."""
+    def delete(self, ids: Collection[str]) -> tuple[set[str], str]:
+        """Delete backups and leftovers. Return the same as `retention.delete_backups`."""
         listing = self._listing
         catalog = self._catalog
         removed, error = retention.delete_backups(
@@ -121,7 +121,7 @@ class BackupFolder:
         )
         self._use(listing.without(removed))
         catalog.delete_leftovers(listing.leftovers)
-        return error
+        return removed, error
 
     @property
     def _assessed(self) -> Assessment:

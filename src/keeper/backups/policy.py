@@ -17,6 +17,8 @@ import msgspec
 from backup import schedule
 from backup.catalog import listing, pins, write_access
 from backup.continuity import expiry, missing
+from backup.pitr import journal
+from machine.waiting import Backoff
 
 if TYPE_CHECKING:
     from backup import archiver_status
@@ -32,7 +34,8 @@ _MAX_LISTING_INTERVAL = 300.0
 _ELECTED_LISTING_INTERVAL = 120.0  # this unit raises the alarm if backups vanish
 _PRUNING_INTERVAL = 3600.0  # for the archive, and for the files of interrupted uploads
 _MIN_BACKUP_GAP = 60.0  # between a backup and an extra one that the archive needs
-_REPLACEMENT_DELAY = 3600.0  # between an unsound backup and an extra one that replaces it
+# Between a replacement that is unsound too and the next one: the first delay, and the longest.
+_REPLACEMENT_DELAY = (60.0, 3600.0)
 _RENEWAL_AGE = 12 * 3600.0  # the shortest expiry rule of a store is a day
 _RENEWAL_RETRY = 3600.0
 _COMPARISON_AGE = 3600.0  # up to which an on-demand backup is verified before a newer one
@@ -48,6 +51,9 @@ class Timers(msgspec.Struct, frozen=True):
         recorded_at: when it last failed to update the owner file.
         backup_failed_at: when a backup failed, unless none is due any more.
         uncompared_at: when the newest backup was taken without a comparison with the members.
+        checked_at: when it last tried to check the archive.
+        full_at: when a backup failed for lack of space, unless one has succeeded since.
+        replacements: how many backups in a row it took because the one before was unsound.
     """
 
     listed_at: float = 0.0
@@ -60,6 +66,9 @@ class Timers(msgspec.Struct, frozen=True):
     swept_at: float = 0.0
     backup_failed_at: float = 0.0
     uncompared_at: float = 0.0
+    checked_at: float = 0.0
+    full_at: float = 0.0
+    replacements: int = 0
 
 
 class Poll(msgspec.Struct, frozen=True):
@@ -71,6 +80,7 @@ class Poll(msgspec.Struct, frozen=True):
         rank: this unit's place among those, 0 for the first. See `BackupElection.rank`.
         writes_blocked: an alarm prevents the election.
         elected_member: the member that holds the election key, or "".
+        check_requested: `health` has found a hole in the archive.
     """
 
     cluster_id: int
@@ -80,6 +90,7 @@ class Poll(msgspec.Struct, frozen=True):
     rank: int = 0
     writes_blocked: bool = False
     elected_member: str = ""
+    check_requested: bool = False
 
 
 class Verifying(msgspec.Struct, frozen=True):
@@ -104,14 +115,32 @@ class ArchiveSummary(msgspec.Struct, frozen=True):
     Attributes:
         bases: the IDs of the backups onto which a point-in-time restore replays the archive.
         restorable_since: the time from which every point can be restored, or 0.
-        gap_end: see `Assessment.gap_end`.
         outdated: the last attempt to list the archive failed, so it may need other backups.
     """
 
     bases: frozenset[str] = frozenset()
     restorable_since: float = 0.0
-    gap_end: int = 0
     outdated: bool = False
+
+
+class ArchiveCheck(msgspec.Struct, frozen=True):
+    """What the last check of the archive found. See `backup.continuity.promise`.
+
+    Attributes:
+        at: when it began, or 0 if there was none.
+        after: the revision of the newest sound backup then. It says nothing of earlier holes.
+        hole_end: see `Promise.hole_end`.
+        count: the number of segments.
+    """
+
+    at: float = 0.0
+    after: int = 0
+    hole_end: int = 0
+    count: int = 0
+
+    def holds_for(self, folder: Assessment) -> bool:
+        """Return whether the check covers all that follows the newest sound backup."""
+        return bool(self.at and folder.newest and folder.newest.revision >= self.after)
 
 
 class ListFolder(msgspec.Struct, frozen=True):
@@ -168,9 +197,23 @@ class Skip(msgspec.Struct, frozen=True):
 
 
 class BackUp(msgspec.Struct, frozen=True):
-    """Take a backup, and with `compare`, compare it with the members."""
+    """Take a backup.
+
+    Attributes:
+        compare: compare it with the members.
+        urgent: writes are unprotected until it is stored, so it may run faster.
+        replaces: the last backup is unsound.
+    """
 
     compare: bool
+    urgent: bool = False
+    replaces: bool = False
+
+
+class CheckArchive(msgspec.Struct, frozen=True):
+    """Look for a hole in the archive. With `thorough`, download the segments that matter."""
+
+    thorough: bool = False
 
 
 class PruneArchive(msgspec.Struct, frozen=True):
@@ -197,7 +240,7 @@ class Wait(msgspec.Struct, frozen=True):
 
 Step = (
     ListFolder | Supervise | Claim | Renew | SendHeartbeat | CheckAuth | Skip | BackUp
-    | PruneArchive | DeleteBackups | Verify | Wait
+    | CheckArchive | PruneArchive | DeleteBackups | Verify | Wait
 )  # fmt: skip
 
 
@@ -209,7 +252,8 @@ class BackupView(msgspec.Struct, frozen=True):
             this cluster.
         status: what the keeper last reported.
         archiver: the status of this unit's archiver, or None if it runs none.
-        archive: what this unit last found in the archive.
+        archive: what this unit last found when it pruned the archive.
+        check: what it last found when it checked the archive.
         first_data_at: see `schedule.ScheduleProgress`.
         restoring: a restore is being prepared, so units may still download any backup.
         auth_changed: the result of `CheckAuth` in this poll.
@@ -224,6 +268,7 @@ class BackupView(msgspec.Struct, frozen=True):
     timers: Timers = Timers()
     archiver: archiver_status.ArchiverStatus | None = None
     archive: ArchiveSummary = ArchiveSummary()
+    check: ArchiveCheck = ArchiveCheck()
     verifying: Verifying = Verifying()
     first_data_at: float = 0.0
     restoring: bool = False
@@ -233,7 +278,7 @@ class BackupView(msgspec.Struct, frozen=True):
     @property
     def is_fresh(self) -> bool:
         """Whether this poll has listed the folder, and has done nothing slow since."""
-        slow = (ListFolder, BackUp, PruneArchive, DeleteBackups)
+        slow = (ListFolder, BackUp, CheckArchive, PruneArchive, DeleteBackups)
         return [each for each in self.done if each in slow][-1:] == [ListFolder]
 
 
@@ -247,7 +292,7 @@ def next_step(view: BackupView) -> Step:
     folder = view.folder
     if folder is None or (ListFolder not in view.done and _is_listing_due(view, folder)):
         return ListFolder()
-    if not view.done or view.done[-1] in (ListFolder, Claim):
+    if not view.done or view.done[-1] in (ListFolder, Claim, CheckArchive):
         return _supervise(view, folder)
     if not view.poll.elected:
         return _follow(view, folder)
@@ -255,8 +300,10 @@ def next_step(view: BackupView) -> Step:
         return step
     if folder.denial:
         return Wait()
-    work = _back_up(view, folder) or _prune(view, folder) or _verify(view, folder)
-    return work or _wait(view, folder)
+    duties = (_back_up, _prune, _verify, _check_archive)
+    if view.timers.full_at:  # Expired backups must make room for the next one.
+        duties = (_prune, _back_up, _verify, _check_archive)
+    return next(filter(None, (duty(view, folder) for duty in duties)), None) or _wait(view, folder)
 
 
 def next_backup_at(view: BackupView, folder: Assessment) -> float:
@@ -277,6 +324,19 @@ def next_backup_at(view: BackupView, folder: Assessment) -> float:
     wanted = schedule.Schedule(config.interval, config.cron)
     due = wanted.due_at(progress, f"{view.poll.cluster_id:x}", view.now)
     return due + view.poll.rank * max(_MIN_LISTING_INTERVAL, config.interval / 2)
+
+
+def find_hole_end(view: BackupView) -> int:
+    """Return the revision that a backup must have to close the archive's last hole, or 0.
+
+    No backup can close a hole after the cluster's revision. `backup.continuity.reverted` reports
+    such an archive.
+    """
+    if view.archiver is None:
+        return 0
+    is_running = view.archiver.cluster_id == view.poll.cluster_id
+    checked = view.check.hole_end if view.check.hole_end <= view.poll.revision else 0
+    return max(checked, view.archiver.gap_end if is_running else 0)
 
 
 def find_expired(view: BackupView, folder: Assessment) -> frozenset[str]:
@@ -384,7 +444,15 @@ def _back_up(view: BackupView, folder: Assessment) -> Step | None:
     # cluster. The next verification then waits for a compared backup, unless none follows.
     interval = view.config.interval
     busy = view.verifying.in_use or view.verifying.not_before > view.now + interval
-    return BackUp(compare=not busy or interval >= _ALWAYS_COMPARED)
+    last = next(iter(folder.current), None)
+    replaces = last is not None and _is_suspect(last)
+    urgent = replaces or (last is not None and last.revision < find_hole_end(view))
+    return BackUp(urgent or not busy or interval >= _ALWAYS_COMPARED, urgent, replaces)
+
+
+def _is_suspect(backup: Manifest) -> bool:
+    """Return whether a backup is in doubt, or has missed the comparison that it was left."""
+    return bool(backup.doubt or (backup.source_member and backup.compared is False))
 
 
 def _is_unchanged(view: BackupView, folder: Assessment) -> bool:
@@ -403,7 +471,7 @@ def _is_unchanged(view: BackupView, folder: Assessment) -> bool:
 def _is_backup_requested(view: BackupView, folder: Assessment) -> bool:
     """Return whether an extra backup is needed.
 
-    That is so after an unsound backup, a gap in the archive, or a change to the users.
+    That is so after an unsound backup, a hole in the archive, or a change to the users.
     """
     if not folder.current:
         return False
@@ -411,13 +479,29 @@ def _is_backup_requested(view: BackupView, folder: Assessment) -> bool:
     taken = folder.taken_at(last, view.config.unit, view.now)
     if last.id in folder.listing.encryption:  # The new passphrase alone must restore the data.
         return True
-    if last.doubt and view.now - taken >= _REPLACEMENT_DELAY:
+    count = view.timers.replacements
+    delay = Backoff(*_REPLACEMENT_DELAY).delay_after(count) if count else 0.0
+    if _is_suspect(last) and view.now - taken >= delay:
         return True
     if view.archiver is None:
         return False
-    needed = last.revision < view.archive.gap_end <= view.poll.revision
-    needed = needed or view.archiver.awaits_backup(last.revision, taken)
+    needed = last.revision < find_hole_end(view) or view.archiver.wanted > taken
     return needed and view.now - taken >= _MIN_BACKUP_GAP
+
+
+def _check_archive(view: BackupView, folder: Assessment) -> Step | None:
+    if view.archiver is None or folder.newest is None or CheckArchive in view.done:
+        return None
+    if view.poll.check_requested:
+        return CheckArchive(thorough=True)
+    interval = journal.check_interval(view.check.count)
+    if view.timers.checked_at != view.check.at:  # The last attempt failed.
+        interval = journal.CHECK_INTERVAL
+    elif not view.check.holds_for(folder):
+        return CheckArchive()
+    elif folder.newest.revision == view.poll.revision:  # No restore of `latest` needs a segment.
+        interval *= 2
+    return CheckArchive() if view.now - view.timers.checked_at >= interval else None
 
 
 def _prune(view: BackupView, folder: Assessment) -> Step | None:
@@ -429,7 +513,8 @@ def _prune(view: BackupView, folder: Assessment) -> Step | None:
         left_over = Skip in view.done and view.status.overdue
         archiving = view.archiver and folder.newest
         hourly = archiving and view.now - view.timers.pruned_at > _PRUNING_INTERVAL
-        return PruneArchive() if BackUp in view.done or left_over or hourly else None
+        full = view.timers.pruned_at < view.timers.full_at
+        return PruneArchive() if BackUp in view.done or left_over or hourly or full else None
     expired = find_expired(view, folder)
     sweep = view.now - view.timers.swept_at > _PRUNING_INTERVAL
     if view.archive.outdated or not (expired or sweep):

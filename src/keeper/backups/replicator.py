@@ -24,6 +24,7 @@ from backup.catalog.listing import SNAPSHOTS, Listing
 from backup.catalog.manifest import Manifest
 from backup.catalog.pins import BackupPin
 from backup.catalog.repository import Catalog
+from backup.continuity import vanished
 from backup.continuity.assessment import Assessment, Stored, assess
 from backup.continuity.missing import FolderMemory, Remembered
 from backup.pitr import index, journal
@@ -73,12 +74,19 @@ class Replicator:
         self._token: str | None = None  # of this unit's data when the running round was started
         self._damaged: dict[str, tuple[float, str]] = {}  # see `copy_policy.select_damaged`
         self._status = CopyStatus()
+        self._copies: Assessment | None = None  # the last that this unit listed while elected
+        self._vanished: list[str] = []
+
+    def take_vanished(self) -> list[str]:
+        """Return the results of `vanished.find_copies` since the last call."""
+        return [self._vanished.pop() for _ in range(len(self._vanished))]
 
     def poll(self, job: CopyJob, now: float) -> CopyStatus:
         """Start a round if one is due. Return the result of the last one."""
         if not job.config.copy:
             self._task.stop(0)
             self._rounds = Rounds()
+            self._copies = None
             return CopyStatus()
         if not self._task.running and (due := copy_policy.start_round(self._rounds, job, now)):
             self._rounds = due
@@ -151,6 +159,7 @@ class Replicator:
         copied = self._segments.copy(job.config, job.primary.cluster_id, batches, archives.copy)
         if not self._is_restoring(job.config):
             copies = self._assess(job, remote, self._prune(job, catalog, copies, pruning))
+            self._copies = copies
         status = self._describe(job, copies, forked, self._segments.reached)
         return RoundResult(status, more=0 < copied < len(absent))
 
@@ -159,6 +168,10 @@ class Replicator:
         listing = catalog.read()
         self._awaited = self._unread.blocking_id(listing.unreadable, self._clock.monotonic())
         copies = self._assess(job, remote, listing)
+        before = self._copies
+        self._copies = copies if job.elected else None
+        if before and job.elected and _locate(before) == _locate(copies):
+            self._vanished += vanished.find_copies(before, copies, job.config)
         if refusal := copy_policy.find_refusal(job, copies):
             raise RemoteError(error_map.Kind.CONFIG, refusal)
         return copies
@@ -206,7 +219,7 @@ class Replicator:
         """
         config = job.config
         primary = job.primary
-        memory = Remembered()
+        memory = Remembered(location=remote.location)
         if remote.settings.local_folders:
             directory = self._cache.with_name(keeper_files.FOLDERS.name)
             file = FolderMemory(directory, remote.settings, config.folder)
@@ -245,6 +258,10 @@ class Replicator:
                     self._damaged[manifest.id] = self._clock.time(), ""
                     return
             raise
+
+
+def _locate(copies: Assessment) -> tuple[str, str]:
+    return copies.stored.memory.location, copies.stored.folder
 
 
 def _find_forked(
@@ -324,7 +341,7 @@ class SegmentCopier:
         self._store = store
         self._uploads = journal.Reader(journal_file)
         self._recorded = journal.CachedListing()
-        self._copied = journal.CachedListing()
+        self._copied = journal.CachedListing(journal.check_interval)  # Lost copies are replaced.
         self._target: Archive | None = None  # on the secondary remote
         self._cluster = 0
         self._newest: list[Segment] = []  # of the current cluster, on the secondary remote

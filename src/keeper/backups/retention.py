@@ -154,7 +154,7 @@ class ArchivePruner:
             )
         elif removed := self._archived.delete(recorded, old):
             log.info("Deleted %d archive segments that were older than archive-retention", removed)
-        return ArchiveSummary(bases, points.restorable_since(old), found.gap_end)
+        return ArchiveSummary(bases, points.restorable_since(old))
 
 
 def _list_backup_ids(folder: rclone.Remote) -> set[str]:

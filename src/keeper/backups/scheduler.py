@@ -22,13 +22,15 @@ from backup import archiver_status, keeper_files, keeper_status, schedule, worke
 from backup.continuity import vanished
 from backup.keeper_status import LocalStatus, Status
 from backup.pitr import auth_history, journal
-from backup.remote.error_map import RemoteError
+from backup.remote.error_map import Kind, RemoteError
+from etcd.admin import check_request
 from etcd.changelog import auth
 from etcd.client.api import Client
 from keeper import disk_watch
 from keeper.archiver.start import Base
 from keeper.backups import changes, policy, shared_checks
 from keeper.backups import status as statuses
+from keeper.backups.archive_watch import ArchiveWatch
 from keeper.backups.archiver_supervisor import ArchiverSupervisor
 from keeper.backups.copy_policy import CopyJob
 from keeper.backups.election import HANDOVER_DELAY, BackupElection
@@ -80,6 +82,7 @@ class BackupScheduler:
         self._election = BackupElection(host.etcd.cluster)
         self._archiver = ArchiverSupervisor(archiver_status.FILE.beside(status).path, host)
         self._pruner = ArchivePruner(journal.FILE.beside(status).path, host)
+        self._watch = ArchiveWatch(journal.FILE.beside(status).path)
         self._replicator = Replicator(cache.with_name("copies"), host)
         self._verifier = Verifier(journal.FILE.beside(status).path, host)
         self._first_data = changes.FirstData()
@@ -91,7 +94,9 @@ class BackupScheduler:
         self._reported: tuple[object, ...] = (None,)  # the inputs of `_report_folder`
         self._timers = Timers()
         self._clock_offset = self._clock.time() - self._clock.monotonic()
-        self.status = structs.replace(keeper_status.FILE.at(status).read(), listed_at=0.0)
+        self.status = structs.replace(
+            keeper_status.FILE.at(status).read(), listed_at=0.0, checked_at=0.0
+        )
 
     def step(self) -> float:
         """Do whatever is due, and return the seconds until the next step."""
@@ -154,6 +159,7 @@ class BackupScheduler:
             self._suspect_revert()
         elif jump < -schedule.MAX_CLOCK_SKEW:  # The timers would expire far too late.
             self._timers = Timers()
+            self._watch.forget()
             self._verifier.end_delay()
             self._election.reset_timers()
 
@@ -217,6 +223,7 @@ class BackupScheduler:
             rank=self._election.rank,
             writes_blocked=blocked,
             elected_member=config.member if elected else self._election.elected_member(),
+            check_requested=bool(self._watch.result.at) and check_request.take(client),
         )
 
     def _open_folder(self, config: keeper_files.Config, cluster_id: int) -> BackupFolder:
@@ -230,6 +237,7 @@ class BackupScheduler:
                 folder.continue_from(self._folder)
             self._folder = folder
             self._archive = ArchiveSummary()
+            self._forget_archive()
         self._folder.config = config
         return self._folder
 
@@ -264,6 +272,7 @@ class BackupScheduler:
             timers=self._timers,
             archiver=self._archiver.status,
             archive=self._archive,
+            check=self._watch.result,
             verifying=self._verifier.state,
             first_data_at=self._first_data.unsaved_since(last) if last else 0.0,
             restoring=poll.elected and self._etcd.is_restoring(config),
@@ -329,7 +338,9 @@ class BackupScheduler:
                 with _optional("write the heartbeat to the backup folder", logging.DEBUG):
                     self._set_timers(heartbeat_period=folder.send_heartbeat(step.period))
             case policy.BackUp():
-                self._back_up(folder, client, compare=step.compare)
+                self._back_up(step, folder, client)
+            case policy.CheckArchive():
+                self._check_archive(step, view, folder)
             case policy.PruneArchive():
                 assert view.folder  # noqa: S101
                 self._set_timers(pruned_at=view.now)
@@ -339,23 +350,59 @@ class BackupScheduler:
             case policy.DeleteBackups():
                 self._set_timers(swept_at=view.now)
                 with _optional("delete expired backups", logging.WARNING):
-                    error = folder.delete(step.ids)
-                    self.status = structs.replace(self.status, delete_error=error)
+                    self._delete_backups(step, folder)
             case _:
                 raise AssertionError(step)
 
     def _read_folder(self, folder: BackupFolder, client: Client) -> None:
         began = self._clock.time()
         before = folder.assessment if self._timers.elected_at else None
+        copies = self._replicator.take_vanished()
         folder.read(client)
         assert folder.assessment  # noqa: S101
         noticed_at = self.status.vanished_at
-        self.status = vanished.update(self.status, before, folder.assessment, folder.config)
+        found = folder.assessment
+        self.status = vanished.update(self.status, before, found, folder.config, copies)
         if self.status.vanished_at != noticed_at:  # Segments may have gone with the backups.
-            self._pruner.forget_listing()
-            self._archive = structs.replace(self._archive, restorable_since=0.0)
-            self._set_timers(pruned_at=0.0)
+            self._prune_again()
+            self._set_timers(checked_at=0.0)
         self._set_timers(listed_at=began)
+
+    def _check_archive(
+        self, step: policy.CheckArchive, view: BackupView, folder: BackupFolder
+    ) -> None:
+        assert view.folder and view.archiver  # noqa: S101
+        self._set_timers(checked_at=view.now)
+        uploaded = view.archiver.stored if view.archiver.cluster_id == folder.cluster_id else 0
+        try:
+            count = self._watch.check(
+                view.config, view.folder, folder.remote, uploaded, view.now, thorough=step.thorough
+            )
+        except (RemoteError, OSError) as error:  # A broken archive must not stop the backups.
+            log.warning("Cannot check the archive: %s", error)
+            return
+        if count:
+            count += self.status.vanished_segments
+            self.status = structs.replace(
+                self.status, vanished_segments=count, vanished_at=view.now
+            )
+            self._prune_again()
+
+    def _prune_again(self) -> None:
+        """Have the archive listed for pruning, because it has lost objects."""
+        self._pruner.forget_listing()
+        self._archive = structs.replace(self._archive, restorable_since=0.0)
+        self._set_timers(pruned_at=0.0)
+
+    def _forget_archive(self) -> None:
+        self._watch.forget()
+        self._set_timers(checked_at=0.0)
+
+    def _delete_backups(self, step: policy.DeleteBackups, folder: BackupFolder) -> None:
+        removed, error = folder.delete(step.ids)
+        self.status = structs.replace(self.status, delete_error=error)
+        if removed and self._timers.full_at:  # The next attempt may fit, so it need not wait.
+            self._set_timers(backup_failed_at=0.0)
 
     def _supervise(self, step: policy.Supervise, view: BackupView, client: Client) -> None:
         assert view.folder  # noqa: S101
@@ -371,24 +418,32 @@ class BackupScheduler:
             )
         if self._archiver.ensure(config, base):
             self._set_timers(pruned_at=0.0)  # What the archive needs is unknown or out of date.
+        if base is None or not config.archive_interval:  # Another unit may prune meanwhile.
+            self._forget_archive()
+        self._watch.follow(config, view.folder)
         if step.uploads:
             self._archiver.upload_leftovers(config)
         else:
             self._archiver.clear_status()
         needed = view.verifying.in_use | view.archive.bases
         copies = self._replicator.poll(CopyJob(config, view.folder, step.copies, needed), view.now)
-        self._publish(statuses.describe_poll(view, view.folder, copies))
+        after = structs.replace(view, archiver=self._archiver.status, check=self._watch.result)
+        self._publish(statuses.describe_poll(after, view.folder, copies))
 
-    def _back_up(self, folder: BackupFolder, client: Client, *, compare: bool) -> None:
+    def _back_up(self, step: policy.BackUp, folder: BackupFolder, client: Client) -> None:
         if cancelled := self._verifier.free_disk_for_backup():
             self._publish(structs.replace(self.status, inconclusive_error=cancelled))
         with self._attempting_backup():
-            config = folder.config
-            manifest = self._etcd.back_up(config, client, folder.remote, self._cache, compare)
+            manifest = self._etcd.back_up(
+                folder.config, client, folder.remote, self._cache, step.compare, step.urgent
+            )
         log.info("Stored backup %s in %.1f s", manifest.id, manifest.duration)
         folder.add(manifest)
         self._set_timers(
-            backup_failed_at=0.0, uncompared_at=0.0 if compare else self._clock.time()
+            backup_failed_at=0.0,
+            full_at=0.0,
+            uncompared_at=0.0 if step.compare else self._clock.time(),
+            replacements=self._timers.replacements + 1 if step.replaces else 0,
         )
         self.status = statuses.succeed(self.status)
 
@@ -396,8 +451,10 @@ class BackupScheduler:
     def _attempting_backup(self) -> Generator[None]:
         try:
             yield
-        except Exception:
-            self._set_timers(backup_failed_at=self._clock.time())
+        except Exception as error:
+            now = self._clock.time()
+            is_full = isinstance(error, RemoteError) and error.kind is Kind.FULL
+            self._set_timers(backup_failed_at=now, full_at=now if is_full else 0.0)
             raise
 
     def _set_timers(self, **times: float) -> None:
@@ -479,11 +536,12 @@ class StatusWriter:
         self._written: Status | None = None  # without the fields that change on every poll
         # None makes the first `write` report a change. That is needed if the previous keeper had a
         # problem: it may be over by now, but the unit's status shows it until a hook runs.
-        self._problems: tuple[bool, bool, bool] | None = None
+        self._problems: tuple[bool, bool, bool, str] | None = None
         before = self._file.read()
         archive = archiver_status.FILE.beside(path).read().problem_message(before.at)
-        if not (before.problem_message(before.at, archive) or before.vanished):
-            self._problems = False, before.local_stuck, False
+        advised = before.vanished_count or before.backup_reason
+        if not (before.problem_message(before.at, archive) or advised):
+            self._problems = False, before.local_stuck, False, ""
 
     def write(self, status: Status, archive_problem: str) -> bool:
         """Write the status if needed. Return whether a problem has appeared or cleared."""
@@ -491,7 +549,7 @@ class StatusWriter:
             status, at=0.0, revision=0, next_at=0.0, paused_at=0.0, listed_at=0.0
         )
         failing = bool(status.problem_message(status.at, archive_problem))
-        problems = failing, status.local_stuck, bool(status.vanished)
+        problems = failing, status.local_stuck, bool(status.vanished_count), status.backup_reason
         changed = problems != self._problems
         self._problems = problems
         if (

@@ -55,6 +55,8 @@ def switch_off(status: Status) -> Status:
         write_denial="",
         mismatch="",
         vanished=(),
+        vanished_copies=0,
+        vanished_segments=0,
     )
 
 
@@ -70,6 +72,9 @@ def follow_generation(status: Status, generation: int, now: float) -> Status:
         write_denial="",
         mismatch="",
         paused_at=now,
+        doubted="",
+        checked_at=0.0,
+        hole_end=0,
     )
 
 
@@ -104,6 +109,8 @@ def describe_poll(view: BackupView, folder: Assessment, copies: CopyStatus) -> S
         writes_blocked=poll.writes_blocked,
         error="" if status.error in PAUSES else status.error,
         window_since=view.archive.restorable_since if view.archiver else 0.0,
+        checked_at=view.check.at if view.archiver and view.check.holds_for(folder) else 0.0,
+        hole_end=policy.find_hole_end(view),
         **structs.asdict(copies),
     )
     if not poll.elected:  # Only the elected unit reports these.

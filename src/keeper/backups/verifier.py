@@ -7,6 +7,7 @@ background thread, which waits for a child process to do the work.
 from __future__ import annotations
 
 import contextlib
+import itertools
 import logging
 import pathlib
 import threading
@@ -21,7 +22,7 @@ from backup import keeper_files, verify, worker
 from backup.catalog.listing import Listing
 from backup.catalog.manifest import Manifest
 from backup.catalog.repository import Catalog
-from backup.pitr import archive, journal
+from backup.pitr import archive, choice, journal
 from backup.pitr.recovery_points import RecoveryPoints
 from backup.remote import rclone
 from backup.remote.error_map import RemoteError
@@ -67,6 +68,7 @@ class Verifier:
 
     def start(self, config: keeper_files.Config, listing: Listing, manifest: Manifest) -> None:
         """Start verifying a backup and the archive up to it. `take_result` returns the outcome."""
+        listing = _prefer_compared(listing, manifest)
         before = (m for m in listing.sound if m.cluster_id == manifest.cluster_id)
         base = next((m for m in before if m.revision < manifest.revision), manifest)
         in_use = frozenset({manifest.id, base.id})
@@ -207,6 +209,8 @@ def verify_archive(
     `cancelled` stops the work. Return `manifest`, marked if the archive could be verified. The
     archive is listed only if this unit's `recent` uploads are not enough.
 
+    If the data differs, the backup is marked as damaged, unless the members have vouched for it.
+
     Raises:
         errors.EtcdError: the child process was killed.
         RemoteError: the data differs, or the archive cannot be downloaded.
@@ -231,6 +235,11 @@ def verify_archive(
     began = host.clock.monotonic()
     try:
         host.etcd.verify_archive(config, plan, manifest, cancelled)
+    except verify.MismatchError as error:
+        if choice.is_uncompared(manifest):
+            with contextlib.suppress(RemoteError):  # The mismatch is the error to report.
+                catalog.update_manifest(manifest.with_damage(error))
+        raise
     except VerificationError as error:
         if set(plan.segments) <= set(recorded.list_segments(manifest.cluster_id)):
             raise
@@ -242,6 +251,17 @@ def verify_archive(
         "Verified the archive up to %s in %.1f s", manifest.id, host.clock.monotonic() - began
     )
     return _mark_archive_verified(catalog, manifest, host.clock.time())
+
+
+def _prefer_compared(listing: Listing, target: Manifest) -> Listing:
+    """Return a listing without the backups that were only restored since the last compared one.
+
+    Such a backup may be from a damaged member, so a replay onto it says nothing about `target`.
+    """
+    same = (m for m in listing.sound if m.cluster_id == target.cluster_id)
+    earlier = [m for m in same if m.revision < target.revision]
+    restored = list(itertools.takewhile(lambda m: m.compared is False, earlier))
+    return listing.without({m.id for m in restored}) if restored != earlier else listing
 
 
 def _revision_already_verified(ours: Sequence[Manifest], manifest: Manifest) -> bool:

@@ -123,5 +123,5 @@ def archived_revision(
     # If the archiver has skipped revisions, it asks for a backup, which contains the skipped
     # history. Until that backup is taken, the remote does not have every change.
     backups = keeper_status.FILE.at(status).read()
-    gap = archiver.awaits_backup(backups.newest_revision, backups.newest_at)
+    gap = backups.has_hole or archiver.awaits_backup(backups.newest_revision, backups.newest_at)
     return archiver.stored if archiver.cluster_id == cluster_id and not gap else 0

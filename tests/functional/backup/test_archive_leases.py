@@ -134,7 +134,7 @@ def test_ttl_that_the_last_segment_lacks_is_added_by_its_successor(site, success
         (folder := tmp_path / "tail").mkdir()
         archive = site.operations.archive()
         assert tail.archive_missing_revisions(
-            data, stamp, site.catalog, archive, site.keys, folder
+            data, stamp, lambda _: site.operations.recovery_points(), archive, site.keys, folder
         )
     assert restore(site) == ({DAY: 1, 7200: 1}, "")
 

@@ -9,7 +9,8 @@
   random series of those.
 - `invariants` and `promises` check that nothing is lost, `duties` and `pace` that work is done in
   time and only when needed, `leftovers` that nothing stays too long, and `records` that reports
-  are true. `tests/mutation` measures them all.
+  are true. `heir` checks the promise of `health` against a restore by a new application.
+  `tests/mutation` measures them all.
 
     python -m simulation.backups --histories 100000
     python -m simulation.backups --show SEED

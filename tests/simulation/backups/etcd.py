@@ -170,7 +170,7 @@ class Etcd(host.EtcdAccess):
         return Stamp(config.token, config.generation, None)
 
     def back_up(
-        self, config: Config, client: Client, remote: Any, cache: object, compare: bool
+        self, config: Config, client: Client, remote: Any, cache: object, compare: bool, _: bool
     ) -> Manifest:
         return create_backup(client, client, config.catalog(remote), comparison_wait=compare)
 
@@ -198,7 +198,7 @@ class Etcd(host.EtcdAccess):
             keys = config.signing_keys()
             found = read(fetch.fetch(source, folder, remote, keys=keys, listed=plan.segments).path)
         if found.mixed or _hash(found.state, found.damaged).hash != target.hash:
-            raise verify.VerificationError("the archive does not reproduce the backup")
+            raise verify.MismatchError.between(plan.base, target)
 
     def start_archiver(self, config: Config, base: Any, status: pathlib.Path) -> archiver.Process:
         return archiver.Process(config, base, status, HOST)

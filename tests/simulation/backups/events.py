@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import copy
 import json
+import math
 import re
 import shutil
 import threading
@@ -18,7 +19,7 @@ from backup.continuity.missing import FolderMemory
 from backup.local.store import LocalStore
 from backup.remote.encryption import Passphrases
 from etcd.changelog.auth import AuthState
-from simulation.backups import invariants, juju
+from simulation.backups import heir, invariants, juju
 from simulation.backups.pace import Pace
 from simulation.backups.runner import Runner
 from simulation.backups.world import DAY, FOLDER, HOUR, Killed, Violation, keys_of
@@ -39,7 +40,7 @@ FAULTS = (
     *("redeploy", "inherit", "inherit", "drill", "twin", "remove_other", "stop_production"),
     *("advice", "advice", "take_over", "toggle_remote", "damage", "repair", "alarm"),
     *("store_down", "store_read_only", "empty_store", "expire", "corrupt", "corrupt", "heal"),
-    *("steal_key", "decay"),
+    *("steal_key", "decay", "lose_segment", "miss_comparison", "fill_store"),
 )
 CALM = {*ORDINARY, "redeploy", "inherit", "toggle_remote", "decay", "heal", "repair"} - {"delete"}
 """The events that excuse no keeper from its duties."""
@@ -54,6 +55,7 @@ class Events(Runner):
 
     saved: Any = None  # a snapshot of the machines
     has_old_release = False
+    is_undisturbed = True  # every earlier event was ordinary
 
     # Ordinary events
 
@@ -341,6 +343,28 @@ class Events(Runner):
             self.on_write()
             self.on_back_up()
 
+    def on_miss_comparison(self) -> None:
+        """Back a damaged member up on demand, and compact before a keeper can compare that."""
+        world, app = self.world, self.world.app
+        if len(app.machines) < 3 or not app.options["remote"]:
+            return
+        self.poll_all(2)
+        was_sound = not (world.tied or world.known_damaged or app.cluster.damaged)
+        world.machine = self.random.choice(app.machines)
+        app.cluster.damaged = frozenset({world.machine.member})
+        self.on_write()
+        self.back_up()
+        self.on_write()
+        for machine in world.visit():
+            if machine.archiver:
+                with self.surviving():
+                    machine.archiver.step()
+        app.cluster.compacted = app.cluster.head.revision
+        self.on_repair()
+        for _ in range(3 * was_sound):
+            invariants.check_compared_data_wins(world)
+            self.poll_all(1, 150.0)
+
     def on_repair(self) -> None:
         self.world.app.cluster.damaged = frozenset()
 
@@ -411,6 +435,51 @@ class Events(Runner):
         self.poll_all(1, 150.0)
         if not any(each.keeper and each.keeper.status.vanished for each in app.machines):
             raise Violation(f"a backup vanishes unnoticed: {newest}")
+
+    def on_lose_segment(self) -> None:
+        """Delete a segment that the newest data needs. A backup must close the hole in minutes."""
+        world, app, bucket = self.world, self.world.app, self.world.buckets["primary"]
+        self.poll_all(2, 150.0)
+        before = set(bucket.objects)
+        for _ in range(2):
+            self.on_write()
+            self.poll_all(1, 0.0)
+        new = [name for name in bucket.objects if name not in before]
+        segments = [name for name in new if name.endswith(".seg")]
+        if not segments or any(name.endswith(".db") for name in new):
+            return
+        is_watched = self.is_undisturbed and not bucket.locked_for
+        del bucket.objects[self.random.choice(segments)]
+        world.tampered_at = world.now
+        heir.check_promise(world)
+        self.poll_all(2, 150.0)
+        if is_watched:
+            chosen = juju.choose_latest()
+            if not chosen or chosen.source.revision < app.cluster.head.revision:
+                raise Violation(f"a hole is not closed: {chosen}")
+
+    def on_fill_store(self) -> None:
+        """Let the store fill up, and lower the retention. Expired backups must make room."""
+        world, app, bucket = self.world, self.world.app, self.world.buckets["primary"]
+        for _ in range(3):
+            self.on_wait()
+        is_watched = self.is_undisturbed and not bucket.locked_for
+        folder = invariants.read_folder(world)
+        # Pins, the archive, earlier clusters and backups on demand may each keep them all.
+        plain = [b for b in folder.backups.values() if b.cluster_id == app.cluster.id]
+        plain = [each for each in plain if not each.on_demand]
+        is_watched = is_watched and len(plain) > 2 and not (folder.pinned or folder.segments)
+        bucket.max_backups = bucket.count_backups()
+        self.on_write()
+        self.poll_all(1, app.options["interval"])
+        if is_watched and len(app.heir_of) == 1:
+            world.machine = app.machines[0]
+            self.configure(retention="last=1")
+            world.promised.pop(app.deployment, None)
+            self.poll_all(2, 0.0)
+            if invariants.read_folder(world).backups.keys() <= folder.backups.keys():
+                raise Violation("a full store keeps its expired backups")
+        bucket.max_backups = math.inf
 
     def on_corrupt(self) -> None:
         """Damage or cut off a segment, a snapshot or a manifest, most often the newest."""

@@ -7,7 +7,7 @@ import shutil
 from typing import TYPE_CHECKING
 
 from backup.catalog import write_access
-from simulation.backups import duties, invariants, juju, leftovers, promises, seams, store
+from simulation.backups import duties, heir, invariants, juju, leftovers, promises, seams, store
 from simulation.backups.events import CALM, FAULTS, ORDINARY, Events
 from simulation.backups.world import CLOCK, DAY, HOUR, Violation, World
 
@@ -22,6 +22,8 @@ _OPENINGS = {
     1: ("toggle_remote", "wait_hours"),
     2: ("wait_hours", "inherit", "wait_days"),
 }
+
+_BREAKS_PROMISES = ("corrupt", "expire", "change_passphrase", "miss_comparison")
 
 SHORT_RUN = range(200)
 """The seeds that `make test` plays."""
@@ -80,6 +82,7 @@ class History(Events):
             world.log(f"EVENT {event}")
             world.disturbed |= event not in CALM
             getattr(self, f"on_{event}")()
+            self.is_undisturbed &= event in ORDINARY and event in CALM
             world.write(r.choice((0, 0, 1, 3)))
             for _ in range(r.choice((0, 0, 1, 3))):
                 self.poll(r.choice(world.running))
@@ -90,6 +93,8 @@ class History(Events):
                 invariants.check_recovery_point(world)
             elif draw < 0.45:
                 invariants.check_named_backup(world)
+            if event in _BREAKS_PROMISES or draw > 0.9:
+                heir.check_promise(world)
             if event == "corrupt":
                 invariants.check_damage_is_contained(world)
         if r.random() < 0.3 or (world.is_calm and len(world.app.heir_of) > 1):

@@ -56,7 +56,8 @@ def check_latest(world: World, *, faultless: bool) -> None:
     if faultless and not all(any(e in w for e in _ORDINARY_WARNINGS) for w in chosen.warnings):
         raise Violation(f"a guard fires without a fault: {chosen.warnings}")
     records.check_warnings(world, " ".join(chosen.warnings), found)
-    for machine in app.machines if found.deployment == app.deployment else ():
+    is_final = found.deployment == app.deployment and "first saves" not in chosen.message
+    for machine in app.machines if is_final else ():
         for each in LocalStore(machine.data_root).read_sound():
             newer = each.manifest.revision > found.state.revision
             require(not newer, "latest passes over a local snapshot", each.id)
@@ -94,6 +95,19 @@ def _check_base(world: World, chosen: juju.Chosen, found: Snapshot) -> None:
     usable = found.state in promises.find_restorable([backups[best]], segments)
     wanted = best if usable and backups[best].auth == backups[newest].auth else newest
     require(chosen.source.id == wanted, "latest is built from the wrong backup", wanted)
+
+
+def check_compared_data_wins(world: World) -> None:
+    """Check that `time=latest` has a damaged member's data only if nothing else will do."""
+    chosen = juju.choose_latest()
+    found = prepare(world, chosen)
+    if found and found.damaged:
+        folder = read_folder(world)
+        intact = (b for n, b in folder.backups.items() if n in folder.verified and not b.damaged)
+        intact = (each for each in intact if each.auth == found.auth)
+        avoidable = found.state in promises.find_restorable(intact, folder.segments.values())
+        excused = world.corrupted or world.reverted or found.deployment != world.app.deployment
+        require(excused or not avoidable, "latest prefers an uncompared backup", chosen.source.id)
 
 
 def _heirs(world: World, deployment: int) -> frozenset[int]:
@@ -277,10 +291,10 @@ def check_health(world: World) -> None:
     """Check what `health` says on the running machine, whose keeper has just polled."""
     machine, app = world.machine, world.machine.app
     config, cluster = machine.config, app.cluster
-    status = current_status.read(
-        config, machine.keeper.status, cluster.id, with_archive=True
-    ).status
-    if config.off or status.write_denial or status.error or not status.newest:
+    if config.off:
+        return
+    status = current_status.read(config, machine.keeper.status, cluster.id).status
+    if status.write_denial or status.error or not status.newest:
         return
     if status.newest in world.known_damaged:
         raise Violation(f"health counts a damaged backup: {status.newest}")

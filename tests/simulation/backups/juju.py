@@ -6,6 +6,7 @@ Everything here acts on the running machine.
 from __future__ import annotations
 
 import contextlib
+import re
 import types
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -161,10 +162,16 @@ def choose_source(**params: object) -> Chosen:
 
 
 def choose_latest() -> Chosen | None:
-    """Return the source of `restore time=latest`, or None if that stops."""
+    """Return the source that a dry run of `restore time=latest` finds, or None if that stops."""
     with contextlib.suppress(*REFUSALS):
-        return choose_source(time="latest")
+        return choose_source(time="latest", dry_run=True)
     return None
+
+
+def find_anyway(refusal: str) -> dict[str, object]:
+    """Return the parameters with which a refused restore offers to proceed, or none."""
+    found = re.search(r"anyway, start with `.*? (revision|backup-id)=([^ `]+)", refusal)
+    return {found[1]: int(found[2]) if found[2].isdecimal() else found[2]} if found else {}
 
 
 def prepare(source: Source) -> Snapshot:

@@ -29,6 +29,7 @@ if TYPE_CHECKING:
 
 _STEP = 30.0  # seconds that can pass within one step
 _HEARTBEAT = 120.0
+_CHECK = 150.0  # seconds between two checks of a small archive
 _ROUND = 600.0  # seconds between two rounds of copying if nothing happens
 _WORK = ("listing", "archive listing", "backup", "sweep")
 _COPYING, _VERIFYING = "secondary-copy", "verification"
@@ -97,6 +98,7 @@ class Pace:
             require(wait <= 5, "the next poll is not due within seconds", wait)
             self._check_listings(requests)
             self._check_pruning(requests)
+            self._check_archive_checks()
             self._check_verification(requests, started=_VERIFYING in started)
             self._check_round_is_due(started=_COPYING in started)
         if works and "listing" in requests:
@@ -163,10 +165,12 @@ class Pace:
         same_election = before.election_key and before.election_key is machine.app.cluster.key
         same_election = same_election and status.role == machine.keeper.status.role
         work = [r for r in requests if r in _WORK]
+        checked = machine.keeper.status.checked_at >= before.at
         if before.owner != self._owner and work[:2] == ["listing", "listing"]:
             del work[0]  # A new owner file calls for a second listing, with its heartbeat.
         for previous, each in itertools.pairwise(work):
-            repeated = previous == each and (same_election or each != "listing")
+            # A check of the archive may come between two listings, and find a backup due.
+            repeated = previous == each and (each != "listing" or (same_election and not checked))
             require(not repeated, "a listing is repeated", work)
         if machine.config != self._config or not same_election:
             return
@@ -186,6 +190,22 @@ class Pace:
             asked = machine.archiver and archiver_status.FILE.read().wanted > status.newest_at
             asked = asked and machine.keeper.status.newest != status.newest
             require(asked or age >= period - _STEP, "the folder is listed for no reason", age)
+
+    def _check_archive_checks(self) -> None:
+        """Check that the archiver's unit checks the archive every few minutes, and no oftener."""
+        machine, before = self._world.machine, self._before
+        status = machine.keeper.status
+        if not (machine.archiver and status.newest):
+            require(not status.checked_at, "a unit that does not archive vouches for the archive")
+            return
+        require(not status.backup_reason, "a hole is reported without a cause", status.hole_end)
+        idle = status.newest_revision == status.revision
+        period = _CHECK * (2 if idle else 1)
+        require(before.at - status.checked_at < period, "a check of the archive is overdue")
+        if before.status.checked_at and status.checked_at != before.status.checked_at:
+            age = status.checked_at - before.status.checked_at
+            same = machine.config == self._config
+            require(age >= _CHECK or not same, "the archive is checked for no reason", age)
 
     def _check_pruning(self, requests: list[str]) -> None:
         """Check that pruning follows each backup, and is otherwise done once an hour."""

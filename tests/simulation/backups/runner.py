@@ -16,9 +16,18 @@ from cluster.model.generation import Generation, Source, SourceDetail, Survivor
 from keeper.backups.scheduler import BackupScheduler
 from keeper.local_snapshots import LocalSnapshots
 from keeper.standby.tasks import StandbyTasks
-from simulation.backups import duties, etcd, invariants, juju, records
+from simulation.backups import duties, etcd, heir, invariants, juju, records
 from simulation.backups.pace import Pace
-from simulation.backups.world import DAY, FOLDER, HOUR, Application, Killed, Machine, Violation
+from simulation.backups.world import (
+    DAY,
+    FOLDER,
+    HOUR,
+    Application,
+    Killed,
+    Machine,
+    Violation,
+    require,
+)
 from support.any_record import replace
 
 if TYPE_CHECKING:
@@ -63,7 +72,7 @@ class Runner:
             problem = status.write_denial or status.error or status.copy_error
             if self.faultless and problem and not machine.app.cluster.blocked:
                 raise Violation(f"a guard fires without a fault: {problem}")
-            if status.vanished and not (world.tampered_at or world.skewed or world.reverted):
+            if status.vanished_count and not (world.tampered_at or world.skewed or world.reverted):
                 raise Violation(f"a deletion by the charm raises an alarm: {status.vanished}")
             if world.is_calm:
                 duties.check_poll(world, before)
@@ -71,8 +80,8 @@ class Runner:
             local = status.write_denial or not machine.config.remote or machine.has_snapshots
             if local or r.random() < 0.05:
                 self._poll_local_snapshots(machine)
-            if world.on_request is None and r.random() < 0.05:
-                invariants.check_health(world)
+            if world.on_request is None and r.random() < 0.07:
+                r.choice((invariants.check_health, heir.check_promise))(world)
             if machine.archiver and (eager or r.random() < 0.8):
                 machine.archiver.step()
                 if world.is_calm and machine.archiver:
@@ -266,9 +275,9 @@ class Runner:
     def restore(self, *, slow: bool = False, dry_run: bool = False, **params: object) -> None:
         """Run the action. While a `slow` restore is prepared and confirmed, the keepers poll."""
         world, machine, chosen = self.world, self.world.machine, None
-        app = machine.app
+        app, head = machine.app, machine.app.cluster.head
         with self.command():
-            chosen = juju.choose_source(**params)
+            chosen = juju.choose_source(**params, dry_run=dry_run)
             app.message = chosen.message
         if chosen is None or dry_run:
             return
@@ -287,6 +296,9 @@ class Runner:
             app.restoring = False
             self.configure()
             return
+        if params.get("time") and data.deployment == app.deployment and not world.reverted:
+            is_short = data.state.revision < head.revision
+            require(not is_short, "latest replaces a running cluster with less", chosen.source)
         self.finish_restore(chosen.source, data)
         if slow:
             app.cluster.blocked = True

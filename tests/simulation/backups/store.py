@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 from typing import TYPE_CHECKING
 
@@ -35,6 +36,7 @@ class Bucket:
         originals: the earlier content of each damaged object.
         keys: the key of the passphrase with which each object was written, or "".
         locked_for: the seconds for which an object can be neither overwritten nor deleted.
+        max_backups: the number of snapshots with which it is full.
         listed_at: the time of the newest object that any listing has shown.
     """
 
@@ -45,7 +47,11 @@ class Bucket:
         self.unmounted: dict[str, tuple[bytes, float]] | None = None
         self.keys: dict[str, str] = {}
         self.down = self.read_only = False
+        self.max_backups = math.inf
         self.locked_for = self.listed_at = 0.0
+
+    def count_backups(self) -> int:
+        return sum(name.endswith(".db") for name in self.objects)
 
     def is_locked(self, name: str) -> bool:
         return name in self.objects and CLOCK.world.now < self.objects[name][1] + self.locked_for
@@ -194,6 +200,8 @@ class Remote:
 
     def put_bytes(self, name: str, data: bytes) -> None:
         objects = self._request(writes=True)
+        if name.endswith(".db") and self._bucket.count_backups() >= self._bucket.max_backups:
+            raise RemoteError(Kind.FULL, "the store is full")
         key = self._bucket.settings.passphrases.current
         # Under another passphrase, the store has the object under another name.
         if self._bucket.keys.get(self._place + name, "") == key:

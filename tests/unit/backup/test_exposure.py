@@ -11,29 +11,28 @@ from backup.archiver_status import ArchiverStatus
 from support import keeper_config
 
 NOW = 1e9
-BEHIND = {"at": NOW - 1, "head": 100, "stored": 95}
+CHECKED = {"checked_at": NOW - 100}
+ARCHIVING = {"at": NOW - 1, "head": 100, "stored": 95, "stored_until": NOW - 7}
 
 
 @pytest.mark.parametrize(
-    ("keeper", "archiver", "listed", "seconds"),
+    ("keeper", "archiver", "seconds"),
     [
-        ({}, {}, 0, 600),
-        ({"unchanged_at": NOW - 30}, {}, 0, 30),
-        ({}, {}, NOW - 12, 12),
-        ({}, {**BEHIND, "stored": 100}, 0, 1),
-        ({}, {**BEHIND, "waiting_since": NOW - 7}, 0, 7),
-        ({"error": "no store"}, {**BEHIND, "waiting_since": NOW - 90, "error": "x"}, 0, 90),
-        ({}, BEHIND, 0, 600),  # The watch has delivered nothing.
-        ({}, {**BEHIND, "stored": 100, "error": "no quorum"}, 0, 600),
-        ({}, {**BEHIND, "stored": 100, "at": NOW - 100}, 0, 600),
-        ({}, {**BEHIND, "stored": 100, "gap_end": 93}, 0, 600),
-        ({"verification_error": "x"}, {**BEHIND, "stored": 100}, NOW, 7200),
-        ({"newest": ""}, {**BEHIND, "stored": 100}, 0, math.inf),
-        ({"newest_at": NOW + 9000}, {}, 0, math.inf),
+        ({}, {}, 600),
+        ({"unchanged_at": NOW - 30}, {}, 30),
+        (CHECKED, ARCHIVING, 7),
+        ({}, ARCHIVING, 600),  # The remote has not been checked.
+        ({**CHECKED, "hole_end": 91}, ARCHIVING, 600),
+        ({**CHECKED, "hole_end": 90}, ARCHIVING, 7),  # A backup has closed it.
+        ({**CHECKED, "error": "no store"}, {**ARCHIVING, "error": "x"}, 7),
+        (CHECKED, {**ARCHIVING, "stored_until": 0}, 600),
+        (CHECKED, {**ARCHIVING, "at": NOW - 100}, 600),
+        (CHECKED, {**ARCHIVING, "gap_end": 93}, 600),
+        ({**CHECKED, "verification_error": "x"}, ARCHIVING, 7200),
+        ({**CHECKED, "newest": ""}, ARCHIVING, math.inf),
+        ({"newest_at": NOW + 9000}, {}, math.inf),
     ],
 )
-def test_only_restorable_writes_count_as_safe(keeper, archiver, listed, seconds):
+def test_only_restorable_writes_count_as_safe(keeper, archiver, seconds):
     status = keeper_config.healthy_status(NOW, **keeper)
-    assert (
-        archiver_status.seconds_at_risk(status, ArchiverStatus(**archiver), NOW, listed) == seconds
-    )
+    assert archiver_status.seconds_at_risk(status, ArchiverStatus(**archiver), NOW) == seconds

@@ -8,7 +8,11 @@ import pytest
 import yaml
 
 from backup import archiver_status, keeper_files, keeper_status
+from backup.admin import current_status
+from backup.admin.current_status import CurrentStatus
 from backup.archiver_status import ArchiverStatus
+from backup.continuity.promise import Promise
+from backup.remote.settings import RemoteSettings
 from cluster.analysis.memory import Memory
 from cluster.model.advisory import Advisory, Topic
 from cluster.model.mode import Mode, Stage
@@ -48,6 +52,7 @@ def test_advice_for_etcd_3_4(monkeypatch, packaged, staged, advice):
     assert advice in health.version_advice
 
 
+NOW = 1.8e9
 URLS = [f"https://198.18.0.{n}:2379" for n in range(3)]
 HEALTHY = Health(
     tuple(Member(n, f"db-{n}", (), (url,), healthy=True) for n, url in enumerate(URLS)),
@@ -125,22 +130,42 @@ def test_restore_is_recent_but_no_repair(check):
     assert "restored" not in results["repairs"] and "replaced data" in results["repairs"]
 
 
-def test_one_figure_counts_the_archive(check, monkeypatch, tmp_path):
-    now = time.time()
-    monkeypatch.setattr(time, "time", lambda: now)
+@pytest.mark.parametrize(
+    ("current", "risk"),
+    [
+        ({"promise": Promise(99, NOW - 6.2)}, "at most the last 7 s of writes"),
+        ({"promise": Promise(99, NOW - 130)}, "at most the last 3 min of writes"),
+        ({"promise": Promise(90, NOW - 600), "problem": "slow"}, "could not be checked: slow"),
+        ({"promise": Promise()}, "no backup has them"),
+        ({"problem": "down"}, "unknown, because the remote could not be checked: down"),
+    ],
+)
+def test_risk_comes_from_the_remote_and_not_from_the_archiver(
+    check, monkeypatch, tmp_path, current, risk
+):
+    monkeypatch.setattr(time, "time", lambda: NOW)
     keeper_files.update(
         keeper_files.INPUTS,
         optional_config=keeper_config.build(folder=tmp_path, remote="r", interval=60.0),
     )
-    status = keeper_config.healthy_status(now)
-    archiver = ArchiverStatus(at=now, head=100, stored=99, waiting_since=now - 7)
+    status = keeper_config.healthy_status(NOW)
+    archiver = ArchiverStatus(at=NOW, head=100, stored=100, stored_until=NOW)
     state_files.store(monkeypatch, tmp_path, keeper_status.FILE, status)
     state_files.store(monkeypatch, tmp_path, archiver_status.FILE, archiver)
+    monkeypatch.setattr(current_status, "read", lambda *_: CurrentStatus(status, **current))
     compared = Comparison(HEALTHY.members, {0: 105, 1: 105, 2: 104})
-    text = check(replace(HEALTHY, cluster_id=None, comparison=compared), in_action=False).text
+    text = check(replace(HEALTHY, comparison=compared, quorum=False), in_action=False).text
     assert "15 revisions behind" in text and "ms (db-2)" in text
-    (line,) = (each for each in text.splitlines() if "lost" in each)
-    assert line.endswith("at most the last 7 s of writes")
+    (line,) = (each for each in text.splitlines() if "every machine" in each)
+    assert risk in line
+    assert ("has every change" in text) == ("problem" not in current)
+
+
+def test_remote_that_fails_its_first_test_is_not_called_absent(check):
+    keeper_files.update(keeper_files.SECRETS, chosen=RemoteSettings(config="", path="/share"))
+    text = str(check(HEALTHY).results).lower()
+    assert "has not passed its test" in text
+    assert "no remote" not in text and "set up a remote" not in text
 
 
 def test_single_member_is_singular(check):

@@ -29,7 +29,7 @@ CONFIG = keeper_config.build(
     certificates={"peer": NOW + 20 * 86400, "server": NOW - 86400, "client": NOW + 86400},
     certificates_from={"peer": NOW - 60 * 86400, "server": NOW - 9 * 86400},
 )
-STATUS = keeper_config.healthy_status(NOW, count=4, unchanged_at=NOW - 60)
+STATUS = keeper_config.healthy_status(NOW, count=4, unchanged_at=NOW - 60, checked_at=NOW - 9)
 HEAD = STATUS.revision
 SEEN = metrics.EtcdMetrics("etcd_server_has_leader 1\n", 3, 1, {"CORRUPT": 0, "NOSPACE": 2})
 
@@ -63,9 +63,9 @@ def test_metrics_match_keeper_status():
     ("archive", "seconds", "revisions"),
     [
         (ArchiverStatus(), 60, 10),
-        (ArchiverStatus(at=NOW - 1, head=HEAD, stored=HEAD), 1, 0),
-        (ArchiverStatus(at=NOW, head=HEAD, stored=HEAD - 2, waiting_since=NOW - 7), 7, 2),
-        (ArchiverStatus(at=NOW, head=HEAD, stored=1, waiting_since=NOW - 900), 60, 10),
+        (ArchiverStatus(at=NOW - 1, head=HEAD, stored=HEAD, stored_until=NOW - 1), 1, 0),
+        (ArchiverStatus(at=NOW, head=HEAD, stored=HEAD - 2, stored_until=NOW - 7), 7, 2),
+        (ArchiverStatus(at=NOW, head=HEAD, stored=1, stored_until=NOW - 900), 60, 10),
         (ArchiverStatus(at=NOW, head=HEAD + 50, stored=HEAD), 60, 50),
         (ArchiverStatus(at=NOW, head=HEAD, stored=HEAD, gap_end=HEAD), 60, 10),
     ],
@@ -75,6 +75,7 @@ def test_unsaved_writes_count_the_archive(archive, seconds, revisions):
     found = page(archived=archive)
     assert found["etcd_charm_saved_timestamp_seconds"] == NOW - seconds
     assert found["etcd_charm_unsaved_revisions"] == revisions
+    assert found["etcd_charm_saved_checked_timestamp_seconds"] == NOW - 9
 
 
 @pytest.mark.parametrize(

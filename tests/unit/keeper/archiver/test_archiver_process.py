@@ -101,15 +101,22 @@ def archiving(store: Any, tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatc
     return made
 
 
-def test_backlog_is_at_risk_since_the_end_of_the_archive(archiving):
-    """The changes arrive now, but the archive ends with the backup that was taken at time 1."""
+def test_changes_count_as_stored_from_when_they_were_polled(archiving):
+    """A watch that lags delivers revision 15 long after the cluster has moved on."""
+    polled = time.time_ns() - 20 * 10**9
+    archiving._poller._samples = [
+        RevisionReading(polled, 15, polled),
+        RevisionReading(polled + 10**9, 99, polled + 10**9),
+    ]
     with pytest.raises(errors.UnreachableError):
         archiving._watch(archiving._choose_start(), "here")
     archiving._publish_status()
-    status, now = archiving.reporter.status, time.time()
-    assert status.stored_until(now) == 1.0 and status.lag(now) < 30
-    uploaded = structs.replace(status, stored=15, waiting_since=0.0)
-    assert uploaded.stored_until(now) == status.at
+    assert archiving.reporter.status.stored_until == 0
+    (finished,) = archiving._spool.waiting()
+    assert finished.ended == pytest.approx(polled / 1e9 + 1, abs=0.01)
+    archiving._spool.upload_waiting()
+    archiving._publish_status()
+    assert archiving.reporter.status.stored_until == polled / 1e9
 
 
 def test_segment_takes_generation_from_the_data_on_disk(archiving, tmp_path):

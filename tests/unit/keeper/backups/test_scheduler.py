@@ -116,7 +116,8 @@ def test_damage_is_stored_for_the_next_elected_unit(unit):
     (unit.folder / "status").unlink()
     unit.start()
     assert unit.advance(120).verification_error == "the data differs"
-    assert unit.verifications == [100, 101] and unit.backups[0].doubt
+    assert unit.verifications == [100, *[101] * (len(unit.backups) - 1)], "each is verified once"
+    assert unit.backups[0].doubt
 
 
 def test_inconclusive_verification_backs_off(unit):

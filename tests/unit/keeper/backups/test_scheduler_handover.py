@@ -3,20 +3,17 @@
 from __future__ import annotations
 
 import io
-import threading
 import types
 
 import pytest
 
-from backup import archiver_status, keeper_files, keeper_status
-from backup.admin import current_status
+from backup import archiver_status, keeper_status
 from backup.pitr.archive import Segment
 from backup.remote.error_map import Kind, RemoteError
 from backup.verify import VerificationError
 from keeper import host
 from machine import processes
 from support import memory_store
-from support.any_record import replace
 from support.scheduled_unit import HOUR, Unit
 
 FAILED = "the data differs"
@@ -68,7 +65,9 @@ def test_successor_closes_a_gap_that_it_finds_in_the_archive(unit, resumed, revi
     assert [each.revision for each in unit.backups] == revisions
 
 
-@pytest.mark.parametrize("request_", [{"gap_end": 50}, {"wanted": 1.0}], ids=["gap", "users"])
+@pytest.mark.parametrize(
+    "request_", [{"cluster_id": 7, "gap_end": 50}, {"wanted": 1.0}], ids=["gap", "users"]
+)
 def test_archiver_gets_one_extra_backup(unit, request_):
     memory_store.add(unit.store, 0.001, 10)
     unit.reconfigure(archive_interval=10.0, retention="")
@@ -121,37 +120,6 @@ def test_restarted_keeper_triggers_a_hook_only_if_the_last_one_had_a_problem(uni
         unit.start()
         unit.advance(120)
         assert [bool(each.problem_message(each.at)) for each in unit.hooks] == [True, False]
-
-
-def test_health_shows_what_another_unit_has_just_stored(unit, monkeypatch):
-    monkeypatch.setattr(keeper_files, "FOLDERS", unit.folder / "folders")
-    unit.reconfigure(archive_interval=10.0)
-    unit.etcd.held = False
-    memory_store.add(unit.store, 0.01, 10)
-    unit.advance(60)
-    newest = memory_store.add(unit.store, 0, 50)
-    for first, last, ago in ((51, 80, 20), (90, 100, 5)):
-        segment = Segment(7, first, last, unit.now - 30, unit.now - ago, "0" * 32)
-        unit.store.put_bytes(f"here/archive/{segment.name}", b"")
-    outdated = unit.advance(60)
-    assert outdated.newest != newest.id and "last listed" in outdated.summary(unit.now)
-    current = current_status.read(unit.config, outdated, 7, with_archive=True)
-    assert current.status.newest == newest.id
-    assert unit.now - current.archived_until == pytest.approx(80, abs=0.01), "up to the gap"
-    blind = replace(outdated, role="blind", error="no quorum")
-    found = current_status.read(unit.config, blind, 7, with_archive=True)
-    assert found.archived_until == current.archived_until
-
-    # The archive may take far longer to list than the backups.
-    def list_slowly(*given, real=current_status.Archive.list_segments):
-        threading.Event().wait(0.4)
-        return real(*given)
-
-    monkeypatch.setattr(current_status, "_TIMEOUT", 0.3)
-    monkeypatch.setattr(current_status.Archive, "list_segments", list_slowly)
-    assert current_status.read(unit.config, outdated, 7, with_archive=True) == current
-    monkeypatch.setattr(current_status, "_ARCHIVE_TIMEOUT", 0.0)
-    assert current_status.read(unit.config, outdated, 7, with_archive=True).archive_note
 
 
 def test_status_is_readable_after_pruning(unit):

@@ -67,12 +67,12 @@ def test_archive_is_listed_again_after_a_loss(site, monkeypatch):
     site.advance(180)
     listings, list_segments = [], Archive.list_segments
     monkeypatch.setattr(
-        Archive, "list_segments", lambda *args: listings.append(1) or list_segments(*args)
+        Archive, "list_segments", lambda *args: listings.append(args[1:]) or list_segments(*args)
     )
     site.advance(180)
-    assert not listings
+    assert () not in listings, "only pruning lists the segments of all clusters"
     assert site.remove(site.ids[0])
-    assert listings
+    assert () in listings
 
 
 def test_backup_that_returns_ends_the_report(site):
