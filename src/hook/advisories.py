@@ -33,26 +33,35 @@ if TYPE_CHECKING:
     from hook.context.unit import Node
 
 
-def check_machine(unit: str) -> Iterator[Advisory]:
-    """Yield the advisories that need neither Juju nor etcd. This is cheap enough for any hook."""
+def check_machine(unit: str, status: keeper_status.Status | None = None) -> Iterator[Advisory]:
+    """Yield the advisories that need neither Juju nor etcd. This is cheap enough for any hook.
+
+    `status` replaces the keeper's, if the caller has checked the remote since.
+    """
     problem = host.find_problem()
     yield Advisory(Topic.HOST_FAULT, problem)
     yield Advisory(Topic.LOW_SPACE, "" if problem else host.describe_low_space(unit))
     yield Advisory(Topic.SLOW_DISK, disk_watch.status_note(unit, host.data_root()))
     yield crashes.describe(crashes.FILE.read(), unit, time.time())
     yield memory.describe_shortage(host.measure_memory(), unit)
-    status = keeper_status.FILE.read()
+    status = status or keeper_status.FILE.read()
     if status.local_stuck:
         yield Advisory(
             Topic.NO_SNAPSHOTS,
             f"no local snapshot can be taken: {status.local_error}",
             "The charm keeps trying, so fix the cause",
         )
-    if status.vanished:
+    if status.backup_reason:
+        yield Advisory(
+            Topic.BACKUP_NEEDED,
+            f"waiting for a new backup: {status.backup_reason}",
+            "The charm takes one by itself",
+        )
+    if status.vanished_count:
         accept = juju_run.quoted(unit, "create-backup start-over=true")
         yield Advisory(
             Topic.VANISHED_BACKUPS,
-            f"backups vanished before their retention ended: {len(status.vanished)}",
+            _describe_vanished(status),
             "Check the store's access log and expiry rules, and replace its key if that may be "
             f"stolen. To accept the loss, run {accept}",
         )
@@ -70,6 +79,17 @@ def check_machine(unit: str) -> Iterator[Advisory]:
             maintenance_messages.describe_skipped_defrag(report),
             f"To see what uses the space, run {juju_run.quoted(unit, 'usage')}",
         )
+
+
+def _describe_vanished(status: keeper_status.Status) -> str:
+    counts = {
+        "backups": len(status.vanished),
+        "archive segments": status.vanished_segments,
+        "copies on the secondary remote": status.vanished_copies,
+    }
+    (first, number), *others = ((kind, count) for kind, count in counts.items() if count)
+    also = "".join(f" (and {kind}: {count})" for kind, count in others)
+    return f"{first} vanished before their retention ended: {number}{also}"
 
 
 def check_unit(node: Node, related: Collection[str]) -> Iterator[Advisory]:

@@ -149,12 +149,14 @@ class Operations(msgspec.Struct, frozen=True):
         take_over: bool = False,
         stop_owner: bool = False,
         start_over: bool = False,
+        compare_now: bool = False,
     ) -> Manifest:
         """Take a backup now.
 
         `say` receives progress messages. With `take_over`, become the owner of the folder and of
         all backups in it, and with `stop_owner` even if its owner is running. With `start_over`,
-        accept a folder that has lost its backups.
+        accept a folder that has lost its backups. With `compare_now`, the comparison with the
+        members is not left to the keeper.
 
         Raises:
             BackupError: there is no cluster, another application owns the folder, or the folder
@@ -192,7 +194,7 @@ class Operations(msgspec.Struct, frozen=True):
                 self.about,
                 say=say,
                 compact=self.compact,
-                comparison_delay=_COMPARISON_DELAY if verifies else 0.0,
+                comparison_delay=_COMPARISON_DELAY if verifies and not compare_now else 0.0,
                 on_demand=True,
             )
         if self.claimant.application:

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Generator
 
     from backup.catalog.listing import Listing
-    from backup.continuity.left_out import Newer
+    from backup.continuity.left_out import Newer, Unusable
     from backup.pitr.archive import Segment
 
 _UNCHANGED = ". Nothing was changed"
@@ -48,6 +48,9 @@ class RestoreTarget(msgspec.Struct, frozen=True):
         is_newest: this is all that can be recovered.
         warnings: messages about stored data that cannot be used, or about doubts.
         newer: if the charm chose this target, the data with later writes that it could restore.
+        unusable: for `time=latest`, the later stored data that it could not.
+        running_revision: for `time=latest`, the revision of the running cluster if that continues
+            this data, or 0.
     """
 
     plan: RebuildPlan
@@ -60,6 +63,8 @@ class RestoreTarget(msgspec.Struct, frozen=True):
     is_newest: bool = False
     warnings: tuple[str, ...] = ()
     newer: tuple[Newer, ...] = ()
+    unusable: Unusable | None = None
+    running_revision: int = 0
 
     @property
     def description(self) -> str:

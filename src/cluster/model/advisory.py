@@ -23,6 +23,7 @@ class Topic(enum.Enum):
     PROBLEM = "problem"  # It blocks the unit. The status has the first, and counts the others.
     HOST_FAULT = "host-fault"
     LOW_SPACE = "low-space"
+    BACKUP_NEEDED = "backup-needed"
     VANISHED_BACKUPS = "vanished-backups"
     REVOKED_CLIENT = "revoked-client"
     CLIENT_CHANGE = "client-change"
@@ -58,6 +59,7 @@ _RANKS = {topic: number for number, topic in enumerate(Topic)}
 _IN_EVERY_STATUS = (
     Topic.HOST_FAULT,
     Topic.LOW_SPACE,
+    Topic.BACKUP_NEEDED,
     Topic.VANISHED_BACKUPS,
     Topic.REVOKED_CLIENT,
     Topic.CLIENT_CHANGE,
