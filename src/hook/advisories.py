@@ -11,15 +11,17 @@ import time
 from typing import TYPE_CHECKING
 
 import errors
-from backup import keeper_status
+from backup import keeper_files, keeper_status
 from cluster.analysis import memory
 from cluster.maintenance import messages as maintenance_messages
 from cluster.model import generation
 from cluster.model.advisory import Advisory, Topic
+from cluster.model.mode import Stage
 from etcd.faults import crashes
 from etcd.server import host
 from hook.certificates import cutoffs
-from hook.context import option_advice
+from hook.context import inheritance, option_advice
+from hook.standby import kept_export
 from keeper import disk_watch
 from keeper.maintenance import store as maintenance_store
 from machine import files, procfs
@@ -31,26 +33,35 @@ if TYPE_CHECKING:
     from hook.context.unit import Node
 
 
-def check_machine(unit: str) -> Iterator[Advisory]:
-    """Yield the advisories that need neither Juju nor etcd. This is cheap enough for any hook."""
+def check_machine(unit: str, status: keeper_status.Status | None = None) -> Iterator[Advisory]:
+    """Yield the advisories that need neither Juju nor etcd. This is cheap enough for any hook.
+
+    `status` replaces the keeper's, if the caller has checked the remote since.
+    """
     problem = host.find_problem()
     yield Advisory(Topic.HOST_FAULT, problem)
     yield Advisory(Topic.LOW_SPACE, "" if problem else host.describe_low_space(unit))
     yield Advisory(Topic.SLOW_DISK, disk_watch.status_note(unit, host.data_root()))
     yield crashes.describe(crashes.FILE.read(), unit, time.time())
     yield memory.describe_shortage(host.measure_memory(), unit)
-    status = keeper_status.FILE.read()
+    status = status or keeper_status.FILE.read()
     if status.local_stuck:
         yield Advisory(
             Topic.NO_SNAPSHOTS,
             f"no local snapshot can be taken: {status.local_error}",
             "The charm keeps trying, so fix the cause",
         )
-    if status.vanished:
+    if status.backup_reason:
+        yield Advisory(
+            Topic.BACKUP_NEEDED,
+            f"waiting for a new backup: {status.backup_reason}",
+            "The charm takes one by itself",
+        )
+    if status.vanished_count:
         accept = juju_run.quoted(unit, "create-backup start-over=true")
         yield Advisory(
             Topic.VANISHED_BACKUPS,
-            f"backups vanished before their retention ended: {len(status.vanished)}",
+            _describe_vanished(status),
             "Check the store's access log and expiry rules, and replace its key if that may be "
             f"stolen. To accept the loss, run {accept}",
         )
@@ -70,6 +81,17 @@ def check_machine(unit: str) -> Iterator[Advisory]:
         )
 
 
+def _describe_vanished(status: keeper_status.Status) -> str:
+    counts = {
+        "backups": len(status.vanished),
+        "archive segments": status.vanished_segments,
+        "copies on the secondary remote": status.vanished_copies,
+    }
+    (first, number), *others = ((kind, count) for kind, count in counts.items() if count)
+    also = "".join(f" (and {kind}: {count})" for kind, count in others)
+    return f"{first} vanished before their retention ended: {number}{also}"
+
+
 def check_unit(node: Node, related: Collection[str]) -> Iterator[Advisory]:
     """Yield the advisories on options, clients and data. `related` names the endpoints in use."""
     record = node.peers.generation()
@@ -79,6 +101,22 @@ def check_unit(node: Node, related: Collection[str]) -> Iterator[Advisory]:
     )
     yield from option_advice.list_advisories(node.settings, node.options, deployment)
     yield cutoffs.advise(node)
+    yield kept_export.advise(node)
+    remote = keeper_files.SECRETS.read().remote
+    if remote and remote.key and remote.passphrases.slip:
+        yield Advisory(
+            Topic.WEAK_PASSPHRASE,
+            f"the passphrase of the backups is {remote.passphrases.slip}",
+            "It is easy to guess. Put a random one into the secret of backup-passphrase, and "
+            "move this one to its field previous",
+        )
+    if node.inherited and node.mode.stage is Stage.OWN_CLUSTER and node.settings.backup_interval:
+        command = inheritance.format_command(node.application, node.inherited)
+        yield Advisory(
+            Topic.INHERITED_OPTIONS,
+            "some options come from the export",
+            f"juju config does not show them, and cannot reset them, until you run `{command}`",
+        )
     if procfs.is_in_memory(node.root.path):
         yield Advisory(
             Topic.DATA_IN_MEMORY,

@@ -17,13 +17,15 @@ from backup.pitr import auth_history, choice
 from backup.pitr import history as pitr_history
 from backup.pitr.history import ArchivedChange, HistoryReader, RecoveryPoint
 from backup.pitr.recovery_points import RebuildPlan, RecoveryPointError, RecoveryPoints
+from backup.remote.encryption import Encryption
 from backup.remote.error_map import RemoteError
 from values import plurals
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Generator
 
-    from backup.continuity.left_out import Newer
+    from backup.catalog.listing import Listing
+    from backup.continuity.left_out import Newer, Unusable
     from backup.pitr.archive import Segment
 
 _UNCHANGED = ". Nothing was changed"
@@ -46,6 +48,9 @@ class RestoreTarget(msgspec.Struct, frozen=True):
         is_newest: this is all that can be recovered.
         warnings: messages about stored data that cannot be used, or about doubts.
         newer: if the charm chose this target, the data with later writes that it could restore.
+        unusable: for `time=latest`, the later stored data that it could not.
+        running_revision: for `time=latest`, the revision of the running cluster if that continues
+            this data, or 0.
     """
 
     plan: RebuildPlan
@@ -58,6 +63,8 @@ class RestoreTarget(msgspec.Struct, frozen=True):
     is_newest: bool = False
     warnings: tuple[str, ...] = ()
     newer: tuple[Newer, ...] = ()
+    unusable: Unusable | None = None
+    running_revision: int = 0
 
     @property
     def description(self) -> str:
@@ -244,12 +251,14 @@ def _needing_archive(backups: operations.Operations) -> Generator[None]:
 
 
 @contextlib.contextmanager
-def as_backup_error() -> Generator[None]:
-    """Turn a `RecoveryPointError` into the error of a command."""
+def as_backup_error(listing: Listing | None = None) -> Generator[None]:
+    """Turn a `RecoveryPointError` about the backups in `listing` into the error of a command."""
     try:
         yield
     except RecoveryPointError as problem:
-        raise errors.BackupError(f"{problem}{_UNCHANGED}") from problem
+        locked = listing.encrypted_as(Encryption.UNKNOWN) if listing else []
+        note = f". Backups up to {locked[-1]} need another passphrase" if locked else ""
+        raise errors.BackupError(f"{problem}{note}{_UNCHANGED}") from problem
 
 
 def is_latest(time_text: object) -> bool:

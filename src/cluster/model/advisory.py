@@ -23,6 +23,7 @@ class Topic(enum.Enum):
     PROBLEM = "problem"  # It blocks the unit. The status has the first, and counts the others.
     HOST_FAULT = "host-fault"
     LOW_SPACE = "low-space"
+    BACKUP_NEEDED = "backup-needed"
     VANISHED_BACKUPS = "vanished-backups"
     REVOKED_CLIENT = "revoked-client"
     CLIENT_CHANGE = "client-change"
@@ -37,6 +38,8 @@ class Topic(enum.Enum):
     CRASHES = "crashes"
     DATA_IN_MEMORY = "data-in-memory"
     LOW_MEMORY = "low-memory"
+    EXPORT = "export"
+    WEAK_PASSPHRASE = "weak-passphrase"  # noqa: S105
     NO_SNAPSHOTS = "no-snapshots"
     SKIPPED_DEFRAG = "skipped-defrag"
     RETAINED_DATA = "retained-data"
@@ -47,6 +50,7 @@ class Topic(enum.Enum):
     NEW_RELEASE = "new-release"
     MIXED_VERSIONS = "mixed-versions"
     ZONES = "zones"
+    INHERITED_OPTIONS = "inherited-options"
     NO_EFFECT = "no-effect"
     TWO_MEMBERS = "two-members"
 
@@ -55,6 +59,7 @@ _RANKS = {topic: number for number, topic in enumerate(Topic)}
 _IN_EVERY_STATUS = (
     Topic.HOST_FAULT,
     Topic.LOW_SPACE,
+    Topic.BACKUP_NEEDED,
     Topic.VANISHED_BACKUPS,
     Topic.REVOKED_CLIENT,
     Topic.CLIENT_CHANGE,
