@@ -56,22 +56,28 @@ def _list_needed(node: Node, active: str) -> tuple[str, ...]:
     if node.root.current.exists():
         return (active,)
     if node.mode.stage is Stage.STANDBY:
-        from backup.standby import status  # Only a standby loads this.
-
-        return active, status.FILE.read().etcd_version
+        return active, _read_primary_version()
     if (record := node.peers.generation()) is None:
         return (active,) if node.peers.proposal() else ()
     others = (unit.release for unit in node.peers.units() if unit.token == record.token)
     return active, min(others, key=versions.minor_of, default="")
 
 
+def _read_primary_version() -> str:
+    """Return the etcd version of this standby's primary, or "" if it is unknown or has none."""
+    from backup.standby import status  # Everyday hooks do not load this.
+
+    return status.FILE.read().etcd_version
+
+
 def release_for(node: Node, minor: versions.MinorVersion) -> str:
     """Return the release with which this unit would restore data of a minor version.
 
     While no unit has data, there is nothing to upgrade, so a bundled release can simply be chosen.
+    A standby keeps its primary's version, although its data may start from an older backup.
     """
     active = staging.active()
-    wanted = staging.offered(minor)
+    wanted = staging.offered(max(minor, versions.minor_of(_read_primary_version())))
     free = staging.staged() == staging.default_bundled() != "" and no_unit_has_data(node)
     return wanted if free and versions.minor_of(wanted) != versions.minor_of(active) else active
 
