@@ -182,6 +182,8 @@ def watch(mutants: Iterable[Mutant]) -> Generator[set[Mutant]]:
     try:
         yield affected
     finally:
+        for code in codes.values():  # Freeing the ID alone would void the next call's events.
+            sys.monitoring.set_local_events(_TOOL, code, 0)
         sys.monitoring.free_tool_id(_TOOL)
 
 
