@@ -19,7 +19,7 @@ MODULES = (
     *("backup.catalog.write_access", "backup.continuity.assessment", "backup.continuity.expiry"),
     *("backup.continuity.forks", "backup.continuity.left_out", "backup.continuity.vanished"),
     *("backup.pitr.choice", "backup.pitr.pruning", "backup.pitr.recovery_points"),
-    *("backup.schedule", "backup.local.policy"),
+    *("backup.continuity.promise", "backup.schedule", "backup.local.policy"),
     *("keeper.backups.policy", "keeper.backups.copy_policy"),
     *("keeper.archiver.policy", "keeper.archiver.start"),
 )

@@ -1,0 +1,199 @@
+"""Whenever a keeper may not write, all its work stops; and it stores what it finds out."""
+
+from __future__ import annotations
+
+import types
+
+import pytest
+
+from backup import archiver_status, verify, worker
+from backup.catalog.owner import FolderOwner
+from backup.catalog.signing import Keys
+from backup.verify import InconclusiveError, Verification, VerificationError
+from cluster.model.view import Fault
+from etcd.changelog import auth
+from etcd.datadir.root import DataRoot
+from etcd.datadir.stamp import Stamp
+from etcd.faults import fault_reports
+from keeper import host
+from keeper.archiver.outbox import Outbox
+from keeper.backups import verifier
+from keeper.backups.replicator import Replicator
+from keeper.backups.status import CopyStatus
+from support import keeper_config, memory_store, state_files
+from support.scheduled_unit import INTERVAL, KEYS, Owner
+from support.stored_segments import Line
+
+
+class Archiving(Owner):
+    """An owner with an archive. Its background work is only recorded.
+
+    Attributes:
+        archivers: how many archivers are running.
+        uploads: how often leftover segments were offered for upload.
+        jobs: the inputs that the copying got.
+    """
+
+    def __init__(self, folder, monkeypatch) -> None:
+        super().__init__(folder, monkeypatch)
+        self.archivers = self.uploads = 0
+        self.jobs = []
+        self.etcd.close = self.etcd.disconnect
+        self.member.start_archiver = self._start_archiver
+        state_files.redirect(monkeypatch, folder, fault_reports.DATA)
+        monkeypatch.setattr(auth, "read_current", lambda _: auth.AuthState(0, False))
+        monkeypatch.setattr(Outbox, "upload", lambda *_: self._count("uploads", 1))
+        monkeypatch.setattr(Replicator, "poll", self._copy)
+        self.configure(archive_interval=10.0, verify_every=0)
+
+    def _count(self, name: str, change: int) -> None:
+        setattr(self, name, getattr(self, name) + change)
+
+    def _start_archiver(self, *_):
+        self.archivers += 1
+        return types.SimpleNamespace(
+            is_replaced=False, has_exited=False, stop=lambda: self._count("archivers", -1)
+        )
+
+    def _copy(self, job, _) -> CopyStatus:
+        self.jobs.append(job)
+        return CopyStatus()
+
+    def lose_folder(self) -> None:
+        """Give the folder to another application."""
+        self.store.objects.clear()
+        memory_store.add(self.store, 0, 5, Keys().rotated(2.0), cluster_id=8, token="other")
+        memory_store.folder(self.store).write_owner(FolderOwner("other", "m", "u", "8", "other"))
+
+
+@pytest.fixture
+def unit(tmp_path, monkeypatch):
+    made = Archiving(tmp_path, monkeypatch)
+    made.reach(100)
+    assert made.archivers == 1 and made.revisions() == [100] and made.jobs[-1].elected
+    yield made
+    made.keeper._verifier.close()
+
+
+def test_denied_keeper_stops_all_work(unit):
+    status = archiver_status.FILE.beside(unit.folder / "status")
+    status.write(archiver_status.ArchiverStatus(at=unit.now))
+    unit.lose_folder()
+    before = dict(unit.store.objects)
+    unit.now += INTERVAL
+    assert unit.advance(1).write_denial
+    unit.uploads = 0
+    unit.reach(200)
+    assert unit.store.objects == before and not status.exists()
+    assert (unit.archivers, unit.uploads, unit.jobs[-1].elected) == (0, 0, False)
+
+
+@pytest.mark.parametrize("cause", ["diverged", "closed", "off"])
+def test_member_that_must_not_be_backed_up_is_not_archived_either(unit, cause):
+    if cause == "diverged":
+        fault_reports.DATA.write(fault_reports.FaultReport(Fault.DIVERGED))
+    unit.closed = cause == "closed"
+    unit.reconfigure(interval=0.0 if cause == "off" else INTERVAL)
+    unit.reach(200)
+    assert unit.archivers == 0 and unit.revisions() == [100]
+
+
+def test_unit_that_loses_the_election_only_uploads_its_leftovers(unit):
+    unit.etcd.held, unit.uploads = False, 0
+    unit.reach(200)
+    assert unit.uploads and not unit.archivers and not unit.jobs[-1].elected
+
+
+def test_cluster_that_went_back_between_two_listings_is_not_backed_up(unit):
+    memory_store.add(unit.store, 0, 300, KEYS)
+    assert unit.reach(200).write_denial
+    assert unit.revisions() == [300, 100] and not unit.archivers
+
+
+def test_changed_users_are_backed_up_without_a_write(unit, monkeypatch):
+    monkeypatch.setattr(auth, "differs", lambda *_: True)
+    unit.advance(2 * INTERVAL)
+    assert unit.revisions() == [100, 100]
+
+
+def test_new_folder_gets_the_next_backup(unit):
+    taken_for = []
+    unit.member.back_up = lambda config, *_: taken_for.append(config.folder) or unit.take()
+    unit.reconfigure(folder="there")
+    unit.advance(1)
+    assert taken_for == ["there"] and "there/snapshots/owner.json" in unit.store.objects
+
+
+def test_base_of_the_archive_outlasts_retention_on_both_remotes(unit):
+    (base,) = unit.backups
+    line = Line(unit.store, KEYS, 100)
+    line.until = unit.now
+    line.add(500)
+    unit.reconfigure(retention="last=1", archive_retention=86400.0)
+    unit.keeper._pruner.forget_listing()
+    for revision in (200, 300, 400):
+        unit.reach(revision)
+    assert unit.revisions() == [400, 100] and base.id in unit.jobs[-1].needed
+
+
+def test_backup_and_its_base_stay_while_they_are_verified(unit):
+    unit.reconfigure(retention="last=1", verify_every=1, archive_interval=0.0)
+    unit.endless = True
+    unit.take = lambda: memory_store.add(unit.store, 0, unit.etcd.written, KEYS, verified_at=None)
+    unit.reach(200)
+    del unit.take
+    unit.reach(300)
+    assert unit.revisions() == [300, 200, 100]
+
+
+def test_inconclusive_verification_does_not_clear_a_failure(unit):
+    unit.reconfigure(verify_every=1, archive_interval=0.0)
+    unit.take = lambda: memory_store.add(unit.store, 0, unit.etcd.written, KEYS, verified_at=None)
+    unit.refusal = VerificationError("its hash differs")
+    assert unit.reach(200).verification_error
+    unit.refusal = InconclusiveError("it was killed")
+    status = unit.reach(300)
+    assert status.inconclusive_error and status.verification_error
+
+
+def test_backup_that_differs_from_the_members_fails_verification(store, tmp_path, monkeypatch):
+    backup = memory_store.add(store, 0, 10, verified_at=None)
+    result = Verification(10, 1, 9, 1, matched=False, seconds=1.0, memory=0)
+    monkeypatch.setattr(worker, "verify_backup", lambda *_: result)
+    with pytest.raises(type(verify.dispute_error(backup))):
+        verifier.verify_backup(
+            keeper_config.build(folder=tmp_path), memory_store.folder(store), backup
+        )
+
+
+@pytest.mark.parametrize("is_intact", [True, False])
+def test_archive_is_replayed_after_each_verification(store, tmp_path, monkeypatch, is_intact):
+    """Neither an earlier verification nor an unsigned claim stands in for it."""
+    memory_store.add(store, 2, 10, KEYS, archive_verified_at=1.0)
+    memory_store.add(store, 1, 30, archive_verified_at=1.0)
+    Line(store, KEYS, 10).add(30)
+    backup = memory_store.add(store, 0, 30, KEYS, verified_at=None)
+
+    def replay(*_) -> None:
+        if not is_intact:
+            raise VerificationError("a segment is damaged")
+
+    result = Verification(30, 1, 9, 1, matched=True, seconds=1.0, memory=0)
+    monkeypatch.setattr(worker, "verify_backup", lambda *_: result)
+    monkeypatch.setattr(worker, "verify_archive", replay)
+    keeper_config.write_secrets(tmp_path, keys=KEYS)
+    config = keeper_config.build(folder=tmp_path, archive_interval=10.0, keys=KEYS.fingerprint)
+    folder, verifying = memory_store.folder(store, KEYS), verifier.Verifier()
+    verifying.start(config, folder.read(), backup)
+    verifying._task.wait(60)
+    assert bool(verifying.take_result().verification_error) != is_intact
+    assert bool(folder.read().signed[0].archive_verified_at) == is_intact
+
+
+def test_data_that_blocks_clients_is_not_served(tmp_path):
+    config = keeper_config.build(folder=tmp_path)
+    root = DataRoot(tmp_path, owner=None)
+    root.create_current(Stamp("new", 2, None), closed=True)
+    assert host.EtcdAccess().served_token(config) is None
+    root.unblock_clients()
+    assert host.EtcdAccess().served_token(config) == "new"
