@@ -97,14 +97,15 @@ def list_mutants(module: str) -> Iterator[Mutant]:
     """Yield every mutant of a module's functions and methods."""
     path = importlib.import_module(module).__file__
     functions = {
-        each.__code__.co_firstlineno: each
+        (each.__code__.co_name, each.__code__.co_firstlineno): each
         for each in gc.get_objects()
         if type(each) is types.FunctionType and each.__code__.co_filename == path
     }
     body = ast.parse(pathlib.Path(path).read_text()).body
     methods = (each for kind in body if isinstance(kind, ast.ClassDef) for each in kind.body)
     for tree in (each for each in (*body, *methods) if isinstance(each, ast.FunctionDef)):
-        function = functions[min(each.lineno for each in (tree, *tree.decorator_list))]
+        # The name is needed too, because `__annotate__` begins on the same line.
+        function = functions[tree.name, min(each.lineno for each in (tree, *tree.decorator_list))]
         repeats = collections.Counter()
         for before, after in _list_changes(tree):
             change = f"{ast.unparse(before)} -> {ast.unparse(after)}"
@@ -182,7 +183,7 @@ def watch(mutants: Iterable[Mutant]) -> Generator[set[Mutant]]:
     try:
         yield affected
     finally:
-        for code in codes.values():  # Freeing the ID alone would void the next call's events.
+        for code in codes.values():
             sys.monitoring.set_local_events(_TOOL, code, 0)
         sys.monitoring.free_tool_id(_TOOL)
 
