@@ -13,7 +13,7 @@ from backup.catalog.signing import Keys
 from backup.continuity.missing import FolderMemory
 from backup.remote import error_map, rclone, selection
 from backup.remote.error_map import RemoteError
-from cluster.model.generation import Generation, RemoteBackup, Source
+from cluster.model.generation import Generation, RemoteBackup, Source, Takeover, TakeoverPhase
 from cluster.model.role_record import RoleRecord
 from hook.backups import manager, related_remote
 from hook.backups.manager import Backups
@@ -106,7 +106,14 @@ def test_passphrases_that_do_not_fit_the_folder_are_not_used(app, monkeypatch):
 def test_standby_neither_backs_up_nor_tests_the_remote(app):
     app.peers.record, app.peers.role = None, RoleRecord(primary="here")
     app.configure(standby=True)
-    assert app.keeper.config.off and app.probes == []
+    assert not app.keeper.config.interval and app.probes == []
+
+
+def test_keeper_knows_of_a_takeover(app):
+    takeover = Takeover(TakeoverPhase.JOINING, 7, "3.5", ())
+    app.peers.record = Generation(1, "t", Source.TAKEOVER, (), takeover=takeover)
+    app.configure()
+    assert app.keeper.config.takeover
 
 
 def test_drill_writes_no_test_object_to_another_applications_folder(app):

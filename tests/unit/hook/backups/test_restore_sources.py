@@ -12,11 +12,14 @@ from backup.catalog.listing import Listing
 from backup.catalog.owner import Move
 from backup.catalog.signing import Keys
 from backup.local.catalog import LocalCatalog
+from backup.pitr import auth_history
 from backup.remote import error_map, selection
 from backup.remote.error_map import RemoteError
+from cluster.model.generation import Generation, InitialMember, Source
 from cluster.model.view import Unit
+from etcd.admin import peer_port
 from etcd.server import service
-from hook.backups import damage_reports
+from hook.backups import damage_reports, fencing
 from hook.backups.manager import Backups
 from hook.backups.sources import RestoreSources
 from hook.context.settings import Settings
@@ -79,6 +82,12 @@ def test_restore_leaves_out_what_a_unit_found_damaged(sources, store):
     assert sources.select(time="latest").detail.id == older.id
 
 
+def test_restore_enables_authentication_that_only_the_archive_shows(sources, store, monkeypatch):
+    memory_store.add(store, 1, 20, KEYS)
+    monkeypatch.setattr(auth_history, "target_at", lambda *_: auth_history.AuthTarget(5, True))
+    assert sources.select(time="latest").detail.extra_state == auth_history.AUTHENTICATION
+
+
 def test_folder_that_was_left_is_not_recovered_from(sources, store):
     memory_store.add(store, 1, 20, KEYS)
     assert sources.find_recovery_source()[0]
@@ -102,3 +111,11 @@ def test_no_cluster_starts_while_one_remote_may_have_more(sources, store, monkey
     (store if down == "primary" else copy).list = fail
     detail, reason = sources.find_recovery_source()
     assert detail is None and reason
+
+
+@pytest.mark.parametrize(("started", "confirmed"), [(("a", "b"), True), (("a",), False)])
+def test_restore_counts_as_started_only_on_every_member(tmp_path, monkeypatch, started, confirmed):
+    members = tuple(InitialMember(f"etcd/{n}", url) for n, url in enumerate("ab"))
+    peers = fake_unit.Peers(record=Generation(2, "new", Source.BACKUP, members))
+    monkeypatch.setattr(peer_port, "has_started", lambda url, *_: url in started)
+    assert fencing.all_started(fake_unit.create(tmp_path, peers)) == confirmed

@@ -6,10 +6,15 @@ import types
 
 import pytest
 
-from backup import archiver_status, verify, worker
+from backup import archiver_status, create, keeper_files, verify, worker
+from backup.catalog import pins
 from backup.catalog.owner import FolderOwner
+from backup.catalog.repository import Catalog
 from backup.catalog.signing import Keys
+from backup.remote import error_map
+from backup.remote.error_map import RemoteError
 from backup.verify import InconclusiveError, Verification, VerificationError
+from cluster.model.mode import Mode, Operation
 from cluster.model.view import Fault
 from etcd.changelog import auth
 from etcd.datadir.root import DataRoot
@@ -21,8 +26,9 @@ from keeper.backups import verifier
 from keeper.backups.replicator import Replicator
 from keeper.backups.status import CopyStatus
 from support import keeper_config, memory_store, state_files
-from support.scheduled_unit import INTERVAL, KEYS, Owner
+from support.scheduled_unit import INTERVAL, KEYS, Owner, build_copy_job
 from support.stored_segments import Line
+from unit.keeper.backups.replicated_remotes import Copied
 
 
 class Archiving(Owner):
@@ -75,10 +81,13 @@ def unit(tmp_path, monkeypatch):
     made.keeper._verifier.close()
 
 
-def test_denied_keeper_stops_all_work(unit):
+@pytest.mark.parametrize("has_owner_file", [True, False])
+def test_denied_keeper_stops_all_work(unit, has_owner_file):
     status = archiver_status.FILE.beside(unit.folder / "status")
     status.write(archiver_status.ArchiverStatus(at=unit.now))
     unit.lose_folder()
+    if not has_owner_file:
+        unit.store.delete("here/snapshots/owner.json")
     before = dict(unit.store.objects)
     unit.now += INTERVAL
     assert unit.advance(1).write_denial
@@ -197,3 +206,80 @@ def test_data_that_blocks_clients_is_not_served(tmp_path):
     assert host.EtcdAccess().served_token(config) is None
     root.unblock_clients()
     assert host.EtcdAccess().served_token(config) == "new"
+
+
+def test_restored_cluster_is_backed_up_as_itself(unit):
+    status = unit.etcd.status("")
+    status.cluster_id = 8
+    unit.etcd.status = lambda _: status
+    unit.take = lambda: memory_store.add(unit.store, 0, unit.etcd.written, KEYS, cluster_id=8)
+    assert unit.reach(5000).newest_revision == 5000
+    assert memory_store.folder(unit.store).read().owner.cluster_id == "8"
+
+
+def test_running_archiver_keeps_its_spool(unit):
+    waiting = archiver_status.FILE.beside(unit.folder / "status").path.with_suffix("") / "7/a.seg"
+    waiting.parent.mkdir(parents=True)
+    waiting.touch()
+    unit.advance(1)
+    assert waiting.exists()
+    unit.etcd.held = False
+    unit.advance(1)
+    assert not waiting.exists()
+
+
+def test_unit_that_cannot_see_the_backups_lets_another_be_elected(unit):
+    resigned = []
+    unit.etcd.resign = lambda: resigned.append(True)
+    unit.store.objects.clear()
+    assert unit.reach(200).write_denial and resigned
+
+
+def test_forged_segment_keeps_no_backup_from_expiring(unit):
+    line = Line(unit.store, Keys(), 100)
+    line.until = unit.now
+    line.add(400)
+    line.keys, line.last = KEYS, 400
+    line.add(410)
+    unit.reconfigure(retention="last=1", archive_retention=86400.0)
+    unit.keeper._pruner.forget_listing()
+    unit.reach(400)
+    assert unit.revisions() == [400]
+
+
+def test_failed_backup_is_replaced_even_if_its_damage_cannot_be_recorded(unit, monkeypatch):
+    def refuse(*_, **__):
+        raise RemoteError(error_map.Kind.LOCKED, "the store keeps it locked")
+
+    monkeypatch.setattr(Catalog, "update_manifest", refuse)
+    unit.reconfigure(verify_every=1, archive_interval=0.0, retention="none")
+    unit.take = lambda: memory_store.add(unit.store, 0, unit.etcd.written, KEYS, verified_at=None)
+    unit.refusal = VerificationError("its hash differs")
+    unit.reach(200)
+    unit.reach(200)
+    assert unit.revisions().count(200) > 1
+
+
+def test_proposed_restore_holds_back_pruning(tmp_path):
+    config = keeper_config.build(folder=tmp_path)
+    keeper_files.update(keeper_files.INPUTS, mode=Mode(operations=(Operation.RESTORE,)))
+    assert host.EtcdAccess().is_restoring(config)
+
+
+@pytest.mark.parametrize("compare", [True, False])
+def test_scheduled_backup_waits_for_its_comparison(store, tmp_path, monkeypatch, compare):
+    monkeypatch.setattr(create, "create_backup", lambda *_, **given: given["comparison_wait"])
+    client = types.SimpleNamespace(status=lambda _: types.SimpleNamespace(db_size=1000))
+    config = keeper_config.build(folder=tmp_path, interval=60.0)
+    assert bool(host.EtcdAccess().back_up(config, client, store, None, compare)) == compare
+
+
+def test_only_the_elected_unit_copies_and_copies_keep_their_pins(tmp_path, monkeypatch):
+    copied = Copied(tmp_path, monkeypatch)
+    backup = memory_store.add(copied.first, 0, 10)
+    memory_store.folder(copied.first).pin(backup.id, pins.new_pin("keep", "etcd/0", 1.0))
+    config = keeper_config.build(folder=tmp_path, interval=3600.0, copy="far")
+    copied.copying._run_round(build_copy_job(config, copied.first, elected=False))
+    assert copied.second.objects == {}
+    copied.round()
+    assert list(memory_store.folder(copied.second).read().pins) == [backup.id]
