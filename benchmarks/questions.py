@@ -18,6 +18,7 @@ from benchmarks import ROOT
 from benchmarks.support import deployment, week_archive
 from benchmarks.support.figures import Benchmark, Figure, log
 from cluster.analysis import revision_bump
+from hook.lifecycle import admin_command
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -38,6 +39,17 @@ _LSJSON = (
     "rclone --config=/root/rclone.conf lsjson --recursive --files-only --no-mimetype "
     "--use-server-modtime vault:backups"
 )
+# Prints the CPU time of the shell's ended children, in hundredths of a second.
+_TICKS = "sed 's/.*) //' /proc/$$/stat | awk '{print $14 + $15}'"
+_CHARM_TICKS = "/run/charm-ticks"
+# The charm runs the actions, and the requests of `etcd-admin`. This records their CPU time.
+_DISPATCH = f"""\
+#!/bin/sh
+"$0.real"
+code=$?
+[ -z "$JUJU_ACTION_NAME${admin_command.REQUEST_VARIABLE}" ] || {_TICKS} >>{_CHARM_TICKS}
+exit $code
+"""
 
 
 class _Meter:
@@ -45,32 +57,25 @@ class _Meter:
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
-        # Actions, and the hooks that `etcd-admin` asks for, are children of the unit's agent.
-        self._agent = cluster.juju.exec("echo $PPID", unit=_UNIT).stdout.strip()
+        wrap = f"cp -p dispatch dispatch.real; printf %s {shlex.quote(_DISPATCH)} >dispatch"
+        cluster.juju.exec(wrap, unit=_UNIT)
 
     def shell(self, command: str) -> float:
         """Return the CPU seconds of a shell command."""
-        script = f"({command}) >/dev/null && {_children_ticks('$$')}"
-        return self._median(lambda: int(self._cluster.shell(_UNIT, script)))
+        script = f"({command}) >/dev/null && {_TICKS} >>{_CHARM_TICKS}"
+        return self._median(lambda: self._cluster.shell(_UNIT, script))
 
     def action(self, name: str, params: dict[str, object]) -> float:
         """Return the CPU seconds of an action."""
+        return self._median(lambda: self._cluster.run(name, _UNIT, deployment.TIMEOUT, **params))
 
-        def run() -> int:
-            self._cluster.run(name, _UNIT, deployment.TIMEOUT, **params)
-            return 0
-
-        return self._median(run)
-
-    def _median(self, run: Callable[[], int]) -> float:
-        """Return CPU seconds. `run` returns the ticks that the agent's children do not have."""
-
-        def read_agent() -> int:
-            return int(self._cluster.shell(_UNIT, _children_ticks(self._agent)))
-
-        return (
-            statistics.median(-read_agent() + run() + read_agent() for _ in range(_ROUNDS)) / 100
-        )
+    def _median(self, run: Callable[[], object]) -> float:
+        seconds: list[float] = []
+        for _ in range(_ROUNDS):
+            run()
+            ticks = self._cluster.shell(_UNIT, f"cat {_CHARM_TICKS}; rm {_CHARM_TICKS}")
+            seconds.append(sum(map(int, ticks.split())) / 100)
+        return statistics.median(seconds)
 
     def both(self, name: str, admin: str, **params: object) -> dict[str, float]:
         """Return the CPU seconds of a command as an action and through `etcd-admin`."""
@@ -78,11 +83,6 @@ class _Meter:
             "action": self.action(name, params),
             "`etcd-admin`": self.shell(f"etcd-admin {admin}"),
         }
-
-
-def _children_ticks(pid: str) -> str:
-    """Return a command that prints the CPU time of a process's ended children, in 1/100 s."""
-    return f"sed 's/.*) //' /proc/{pid}/stat | awk '{{print $14 + $15}}'"
 
 
 def measure() -> Iterator[Figure]:
