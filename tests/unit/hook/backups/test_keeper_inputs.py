@@ -53,9 +53,9 @@ class Application:
     def _ensure(self, _, config, remote, chosen, keys, copy) -> None:
         self.keeper = types.SimpleNamespace(config=config, remote=remote, keys=keys, copy=copy)
 
-    def configure(self, **options) -> Backups:
+    def configure(self, secrets=tuple(SECRETS), **options) -> Backups:
         remotes = {"backup_remote": "near:etcd", "backup_copy_remote": "far:etcd"}
-        config = {name: name for name in SECRETS}
+        config = {name: name for name in secrets}
         settings = Settings(**remotes | options)
         node = fake_unit.create(self.folder, self.peers, settings=settings, options=config)
         model = types.SimpleNamespace(name="prod", uuid="01234567-89ab", config=config)
@@ -72,6 +72,10 @@ class Application:
 @pytest.fixture
 def app(tmp_path, monkeypatch) -> Application:
     return Application(tmp_path, monkeypatch)
+
+
+def refuse(*_):
+    raise RemoteError(error_map.Kind.PASSPHRASE, "a passphrase is missing")
 
 
 def test_passphrase_reaches_both_remotes_of_the_keeper_and_of_commands(app):
@@ -95,12 +99,17 @@ def test_refused_retention_lets_nothing_expire(app):
 
 
 def test_passphrases_that_do_not_fit_the_folder_are_not_used(app, monkeypatch):
-    def refuse(*_):
-        raise RemoteError(error_map.Kind.PASSPHRASE, "a passphrase is missing")
-
     monkeypatch.setattr(Catalog, "check_passphrases", refuse)
     app.configure()
     assert app.keeper.remote is None and app.probes == []
+
+
+def test_copies_stay_encrypted_while_the_passphrase_cannot_be_dropped(app, monkeypatch):
+    app.configure()
+    keeper_files.update(keeper_files.SECRETS, remote=app.keeper.remote, copy=app.keeper.copy)
+    monkeypatch.setattr(Catalog, "check_passphrases", refuse)
+    app.configure(secrets=["rclone-config"])
+    assert app.keeper.remote.key and app.keeper.copy.key
 
 
 def test_standby_neither_backs_up_nor_tests_the_remote(app):

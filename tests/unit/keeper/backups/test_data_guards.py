@@ -283,3 +283,29 @@ def test_only_the_elected_unit_copies_and_copies_keep_their_pins(tmp_path, monke
     assert copied.second.objects == {}
     copied.round()
     assert list(memory_store.folder(copied.second).read().pins) == [backup.id]
+
+
+def test_lower_revision_is_noticed_before_the_next_listing(unit):
+    unit.keeper.step()
+    unit.etcd.written = 50
+    unit.keeper.step()
+    assert unit.keeper.status.write_denial and not unit.archivers
+
+
+def test_folder_is_listed_again_just_before_a_backup(unit):
+    unit.reconfigure(interval=10.0)
+    unit.keeper.step()
+    unit.lose_folder()
+    before = {name for name in unit.store.objects if "heartbeat" not in name}
+    unit.etcd.written = 200
+    unit.now += 30
+    unit.keeper.step()
+    assert {name for name in unit.store.objects if "heartbeat" not in name} == before
+
+
+def test_denied_keeper_records_no_revert(unit):
+    unit.lose_folder()
+    memory_store.add(unit.store, 1, 300, KEYS)
+    before = dict(unit.store.objects)
+    unit.now += INTERVAL
+    assert unit.reach(200).write_denial and unit.store.objects == before
