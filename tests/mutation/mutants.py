@@ -168,6 +168,7 @@ def watch(mutants: Iterable[Mutant]) -> Generator[set[Mutant]]:
         frame = sys._getframe(1)
         # A second call could exhaust an iterator, or repeat the effects of a callback.
         has_effects = any(isinstance(v, (Iterator, Callable)) for v in frame.f_locals.values())
+        has_effects |= code.co_name == "__init__"
         if has_effects or threading.current_thread() is not threading.main_thread():
             affected.update(others)
         else:
