@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 import types
 
 import pytest
@@ -11,6 +12,7 @@ from backup.catalog import pins
 from backup.catalog.owner import FolderOwner
 from backup.catalog.repository import Catalog
 from backup.catalog.signing import Keys
+from backup.pitr.pruning import Pruning
 from backup.remote import error_map
 from backup.remote.error_map import RemoteError
 from backup.verify import InconclusiveError, Verification, VerificationError
@@ -22,10 +24,12 @@ from etcd.datadir.stamp import Stamp
 from etcd.faults import fault_reports
 from keeper import host
 from keeper.archiver.outbox import Outbox
-from keeper.backups import verifier
+from keeper.backups import copy_policy, verifier
+from keeper.backups.copy_policy import Rounds
 from keeper.backups.replicator import Replicator
 from keeper.backups.status import CopyStatus
 from support import keeper_config, memory_store, state_files
+from support.any_record import replace
 from support.scheduled_unit import INTERVAL, KEYS, Owner, build_copy_job
 from support.stored_segments import Line
 from unit.keeper.backups.replicated_remotes import Copied
@@ -309,3 +313,31 @@ def test_denied_keeper_records_no_revert(unit):
     before = dict(unit.store.objects)
     unit.now += INTERVAL
     assert unit.reach(200).write_denial and unit.store.objects == before
+
+
+@pytest.mark.parametrize(
+    ("earlier", "wait", "listed_for", "failures", "started"),
+    [
+        ({}, 60, 60, 0, None),
+        ({}, 0, 60, 1, (60, 1)),
+        ({}, 0, -1, 0, (0, 0)),
+        ({}, 10**6, 10**6, 0, (0, 0)),
+        ({"elected": False}, 60, 60, 0, (0, 0)),
+        ({"elected": False}, 60, 60, 1, None),
+        ({"config": keeper_config.build(copy="earlier")}, 60, 60, 1, (0, 0)),
+    ],
+    ids=["early", "due", "list-due", "clock", "elected", "backing-off", "new-settings"],
+)
+def test_round_of_copying_starts_when_due(store, earlier, wait, listed_for, failures, started):
+    job = build_copy_job(keeper_config.build(copy="far"), store)
+    rounds = Rounds(replace(job, **earlier).trigger, float(wait), float(listed_for), failures)
+    wanted = started and Rounds(job.trigger, 0.0, *started)
+    assert copy_policy.start_round(rounds, job, 0.0) == wanted
+
+
+def test_copies_that_the_archive_or_a_verification_needs_do_not_expire(store):
+    base, verifying, spare, _ = (memory_store.add(store, 4 - n, 10 + n) for n in range(4))
+    config = keeper_config.build(retention="last=1", interval=60.0)
+    job = build_copy_job(config, store, needed=frozenset({verifying.id}))
+    pruning = Pruning(frozenset({base.id}))
+    assert copy_policy.find_expired(job, job.primary, pruning, time.time()) == {spare.id}
