@@ -5,16 +5,20 @@ from __future__ import annotations
 import pytest
 
 from backup import schedule
-from backup.catalog.listing import Listing
-from backup.catalog.owner import FolderOwner
+from backup.catalog import write_access
+from backup.catalog.listing import Listing, Location
+from backup.catalog.owner import FolderOwner, RetentionOptions
 from backup.catalog.write_access import Claimant
-from backup.continuity import forks, left_out, promise
+from backup.continuity import expiry, forks, left_out, promise, vanished
 from backup.continuity.assessment import Stored, assess
+from backup.keeper_status import Status
 from backup.pitr import choice
 from backup.pitr.archive import Place
 from backup.pitr.recovery_points import RebuildPlan, RecoveryPoints
 from etcd.client.responses import LastWrite
+from support import keeper_config, memory_store
 from support.any_record import replace
+from support.memory_store import DAY
 from unit.backup.pitr.sample_archive import CLUSTER, base, segment
 
 CLAIMANT = Claimant("etcd", "m", "u", "t")
@@ -140,3 +144,114 @@ def test_urgent_backup_is_faster():
 
 def test_cron_expression_replaces_the_interval():
     assert schedule.next_backup_time(60.0, 86400.0, "seed", "0 * * * *") == 3600.0
+
+
+def test_fast_clock_expires_no_segment():
+    segments = [replace(segment(n, n + 9), stored=n + 9.0) for n in (11, 21, 31)]
+    claimant = replace(CLAIMANT, retention=RetentionOptions("none", 100.0))
+    found = assess(Stored("here", listed(base(40), base(10)), segments), claimant, CLUSTER)
+    assert expiry.plan_archive(found, 10.0**6).old == ()
+
+
+def test_promise_is_dated_by_the_last_reading_that_a_restore_reaches():
+    found = assessed(listed(base(10)), segment(11, 20))
+    readings = (promise.Reading(20, 50.0), promise.Reading(21, 60.0))
+    assert promise.find(found, 100.0, readings=readings) == promise.Promise(20, 50.0)
+
+
+def test_compared_backup_is_preferred_to_a_newer_one_that_was_only_restored():
+    compared = replace(base(10), verified_at=1.0, compared=True)
+    restored = replace(base(20), verified_at=1.0, compared=False)
+    points = RecoveryPoints(listed(restored, compared), (segment(11, 30),))
+    assert choice.choose(points, choice.Newest()).base == compared
+
+
+@pytest.mark.parametrize(
+    ("newer", "fields", "segments", "revision"),
+    [
+        ({"damage": "bad"}, {}, [], 20),
+        ({"damage": "bad"}, {}, [segment(31, 40)], 40),
+        ({"damage": "bad"}, {"unreadable": frozenset({base(50).id})}, [], 50),
+        ({"damage": "bad"}, {"reverted": frozenset({CLUSTER})}, [], None),
+        ({"damage": "bad", "cluster_id": 8}, {}, [], None),
+        ({}, {}, [], None),
+    ],
+)
+def test_restore_names_the_newest_data_that_it_cannot_use(newer, fields, segments, revision):
+    found = assessed(listed(replace(base(20), **newer), base(10), **fields), *segments)
+    unusable = left_out.find_unusable(found, RebuildPlan(10, base(10)), ())
+    assert (unusable and unusable.revision) == revision
+
+
+def test_damaged_backup_counts_only_for_its_own_cluster():
+    ours, theirs = base(20), base(30, cluster_id=8)
+    found = assessed(listed(theirs, ours, base(10)))
+    unusable = left_out.find_unusable(found, RebuildPlan(10, base(10)), {ours.id, theirs.id})
+    assert unusable.revision == 20
+
+
+@pytest.mark.parametrize(("revision", "newer"), [(10, []), (11, [11])])
+def test_newer_local_snapshot_is_offered(revision, newer):
+    snapshot = replace(base(revision), id="local-it")
+    local = Listing((snapshot,), local={snapshot.id: Location("etcd/0", "/it")})
+    found = assess(Stored("here", listed(base(10)), local=local), CLAIMANT, CLUSTER)
+    offered = left_out.list_newer(found, RebuildPlan(10, base(10)), ())
+    assert [each.revision for each in offered] == newer
+
+
+@pytest.mark.parametrize(
+    ("name", "backups_off", "listed_at", "stop_owner", "allowed"),
+    [
+        ("etcd", False, 10.0, False, True),
+        ("etcd", True, 10.0, False, True),
+        ("other", False, 10.0, False, False),
+        ("other", False, 10.0, True, True),
+        ("other", False, 10.0**6, False, True),
+        ("other", True, 10.0**6, True, False),
+    ],
+)
+def test_folder_is_taken_only_from_a_namesake_or_a_gone_owner(
+    name, backups_off, listed_at, stop_owner, allowed
+):
+    owner = FolderOwner(name, "m", "u", "8", "other")
+    listing = Listing((base(10, cluster_id=8),), owner=owner, listed_at=listed_at)
+    claimant = replace(CLAIMANT, backups_off=backups_off)
+    refusal = write_access.refuse_take_over(claimant, listing, "here", 7, stop_owner=stop_owner)
+    assert bool(refusal) != allowed
+
+
+@pytest.mark.parametrize(
+    ("days", "archive_interval", "retention", "reported"),
+    [(5, 10.0, "none", True), (5, 0.0, "none", False), (9, 10.0, "none", False),
+     (9, 10.0, "last=5", True)],
+)  # fmt: skip
+def test_loss_is_reported_unless_the_stores_expiry_rule_explains_it(
+    days, archive_interval, retention, reported
+):
+    now = 1_800_000_000.0
+    old, new = (memory_store.manifest(now - age * DAY, 100 - age) for age in (days, 0))
+    options = {"archive_interval": archive_interval, "archive_retention": 7 * DAY}
+    config = keeper_config.build(interval=3600.0, retention=retention, **options)
+
+    def read(*backups, claimant=config.claimant):
+        times = {each.id: each.taken_at for each in backups}
+        return assess(Stored("here", listed(*backups, times=times, listed_at=now)), claimant, 7)
+
+    lost = vanished.find_copies(read(new, old), read(new), config)
+    assert lost == ({old.id} if reported else set())
+    other = replace(config, retention="last=9").claimant
+    assert not vanished.find_copies(read(new, old, claimant=other), read(new), config)
+
+
+@pytest.mark.parametrize(("age", "count"), [(60.0, 3), (vanished.REPORTED + 1, 1)])
+def test_vanished_copies_add_up_while_they_are_reported(age, count):
+    found = assessed(listed(base(10), listed_at=10.0**7))
+    status = Status(vanished_copies=2, vanished_segments=2, vanished_at=10.0**7 - age)
+    after = vanished.update(status, None, found, keeper_config.build(), {base(10).id, "gone"})
+    assert (after.vanished_copies, after.vanished_segments) == (count, count - 1)
+
+
+def test_backup_covers_only_what_no_other_of_its_cluster_does():
+    ours = base(30, 11)
+    points = RecoveryPoints(listed(base(99, 1, cluster_id=8), ours, base(20, 15), base(5)))
+    assert points.revisions_lost_without(ours) == "11 to 14, 21 to 30"

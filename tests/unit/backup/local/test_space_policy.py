@@ -1,4 +1,4 @@
-"""When local snapshots give way to etcd's need for disk space."""
+"""When local snapshots start, and when they give way to etcd's need for disk space."""
 
 from __future__ import annotations
 
@@ -27,3 +27,8 @@ def test_lasting_shortage_deletes_the_oldest_snapshot(short_for, deleted):
     snapshots = [memory_store.manifest(at, 10, stored_size=DATABASE) for at in (2.0, 1.0)]
     chosen = policy.select_for_space(snapshots, DISK, RESERVE - 1, DATABASE, short_for)
     assert chosen == snapshots[2 - deleted :]
+
+
+def test_members_start_their_snapshots_early_in_their_own_slots():
+    started = [second for second in range(30) if policy.may_start(1, 3, second)]
+    assert started == [10, 11, 12, 13, 14]
