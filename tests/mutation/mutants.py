@@ -19,7 +19,7 @@ MODULES = (
     *("backup.catalog.write_access", "backup.continuity.assessment", "backup.continuity.expiry"),
     *("backup.continuity.forks", "backup.continuity.left_out", "backup.continuity.vanished"),
     *("backup.pitr.choice", "backup.pitr.pruning", "backup.pitr.recovery_points"),
-    *("backup.schedule", "backup.local.policy"),
+    *("backup.continuity.promise", "backup.schedule", "backup.local.policy"),
     *("keeper.backups.policy", "keeper.backups.copy_policy"),
     *("keeper.archiver.policy", "keeper.archiver.start"),
 )
@@ -97,14 +97,15 @@ def list_mutants(module: str) -> Iterator[Mutant]:
     """Yield every mutant of a module's functions and methods."""
     path = importlib.import_module(module).__file__
     functions = {
-        each.__code__.co_firstlineno: each
+        (each.__code__.co_name, each.__code__.co_firstlineno): each
         for each in gc.get_objects()
         if type(each) is types.FunctionType and each.__code__.co_filename == path
     }
     body = ast.parse(pathlib.Path(path).read_text()).body
     methods = (each for kind in body if isinstance(kind, ast.ClassDef) for each in kind.body)
     for tree in (each for each in (*body, *methods) if isinstance(each, ast.FunctionDef)):
-        function = functions[min(each.lineno for each in (tree, *tree.decorator_list))]
+        # The name is needed too, because `__annotate__` begins on the same line.
+        function = functions[tree.name, min(each.lineno for each in (tree, *tree.decorator_list))]
         repeats = collections.Counter()
         for before, after in _list_changes(tree):
             change = f"{ast.unparse(before)} -> {ast.unparse(after)}"
@@ -167,6 +168,7 @@ def watch(mutants: Iterable[Mutant]) -> Generator[set[Mutant]]:
         frame = sys._getframe(1)
         # A second call could exhaust an iterator, or repeat the effects of a callback.
         has_effects = any(isinstance(v, (Iterator, Callable)) for v in frame.f_locals.values())
+        has_effects |= code.co_name == "__init__"
         if has_effects or threading.current_thread() is not threading.main_thread():
             affected.update(others)
         else:
@@ -182,6 +184,8 @@ def watch(mutants: Iterable[Mutant]) -> Generator[set[Mutant]]:
     try:
         yield affected
     finally:
+        for code in codes.values():
+            sys.monitoring.set_local_events(_TOOL, code, 0)
         sys.monitoring.free_tool_id(_TOOL)
 
 
