@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import sys
 import time
 from typing import TYPE_CHECKING, Any
 
@@ -15,7 +16,7 @@ from backup.catalog.signing import Keys
 from backup.pitr import archive
 from backup.remote import error_map, lsjson
 from backup.remote.error_map import RemoteError
-from etcd.changelog import auth, segment, watch_stream
+from etcd.changelog import auth, last_write, segment, watch_stream
 from etcd.changelog.events import OversizedError
 from etcd.changelog.segment import RevisionReading
 from etcd.client import responses
@@ -25,7 +26,7 @@ from keeper.archiver import policy, poller
 from keeper.archiver import process as archiver_process
 from keeper.archiver.process import Archiver
 from keeper.archiver.start import Base
-from support import keeper_config
+from support import keeper_config, memory_store, stored_segments
 from support.watch_messages import put, response
 
 if TYPE_CHECKING:
@@ -416,3 +417,121 @@ def test_change_ends_the_quiet_period(archiving):
     with pytest.raises(errors.UnreachableError):
         archiving._watch(archiving._choose_start(), "here")
     assert archiving._progress.changed_at > began
+
+
+def archive_all(archiving) -> list[segment.Header]:
+    """Follow the stream until it fails, and return the headers of the spool's segments."""
+    with pytest.raises(errors.UnreachableError):
+        archiving._watch(archiving._choose_start(), "here")
+    spool = archiving._spool
+    return [segment.read_header_at(spool.folder / each.name) for each in spool.waiting()]
+
+
+def test_segments_are_signed_and_name_their_predecessor(archiving, monkeypatch):
+    monkeypatch.setattr(policy, "_SEGMENT_SIZE", 1)
+    archiving._keys = Keys().rotated(1.0)
+    headers, names = archive_all(archiving), archiving._spool.waiting()
+    assert all(each.is_authentic(archiving._keys) for each in names)
+    assert [each.previous[:32] for each in headers] == ["", *(s.digest for s in names[:-1])]
+
+
+def test_segment_after_a_gap_names_no_predecessor(archiving, monkeypatch):
+    archive_all(archiving)
+    monkeypatch.setattr(Etcd, "newest", 10**6)
+    archiving._choose_start()
+    archiving._finish_segment(archiving._open_segment())
+    last = archiving._spool.waiting()[-1]
+    assert segment.read_header_at(archiving._spool.folder / last.name).previous == ""
+
+
+def test_segment_has_the_ttls_times_and_auth_state_of_its_writes(archiving, monkeypatch):
+    messages = [response(put(revision, b"k", lease=0x4D)) for revision in range(11, 16)]
+    monkeypatch.setattr(watch_stream, "WatchStream", lambda *_: Stream(messages))
+    monkeypatch.setattr(Etcd, "auth_enabled", lambda _: True)
+    leases = archiving._leases
+    leases._fetch = lambda wanted: [60] * len(wanted)
+    leases.wait = leases.fetch_batch
+    (header,) = archive_all(archiving)
+    assert header.leases == {"4d": 60} and header.auth[-1].enabled
+    assert [each.revision for each in header.revision_readings] == [12]
+
+
+def test_compaction_while_catching_up_discards_the_changes(archiving, monkeypatch):
+    """A watch that is behind can miss the deletions of a revision that is compacted meanwhile."""
+    after = archiving._choose_start()
+    monkeypatch.setattr(Etcd, "has_revision", lambda *_: False)
+    with pytest.raises(errors.GapError):
+        archiving._watch(after, "here")
+    assert archiving._spool.waiting() == ()
+
+
+def test_stopping_archiver_waits_for_the_last_write(archiving, monkeypatch):
+    monkeypatch.setattr(Etcd, "newest", 11)
+    after = archiving._choose_start()
+    monkeypatch.setattr(Etcd, "newest", 15)
+    archiving._stopping.set()
+    archiving._watch(after, "here")
+    assert archiving._spool.waiting()[-1].last == 15
+
+
+def test_drain_waits_for_the_open_segment_and_for_the_upload(archiving, monkeypatch):
+    drained = []
+    monkeypatch.setattr(archiver_process, "wait_until", lambda done, *_: drained.append(done()))
+    archiving._unwritten = True
+    archiving.drain()
+    archiving._watch(archiving._choose_start(), "here")
+    archiving.drain()
+    archiving._spool._remote = memory_store.Store()
+    archiving._spool.upload_waiting()
+    archiving.drain()
+    assert drained == [False, False, True]
+
+
+def test_full_spool_stops_the_watch_until_it_has_room(archiving, monkeypatch):
+    spool = archiving._spool
+    monkeypatch.setattr(policy, "_SEGMENT_SIZE", 1)
+    monkeypatch.setattr(spool, "is_full", lambda: not spool.idle)
+    archiving._watch(archiving._choose_start(), "here")
+    assert [each.last for each in spool.waiting()] == [11]
+    spool._remote = memory_store.Store()
+    monkeypatch.setattr(time, "sleep", lambda _: spool.upload_waiting())
+    assert archiving._choose_start() == 11 and spool.idle
+
+
+def test_failed_upload_does_not_count_as_stored(archiving):
+    archive_all(archiving)
+    spool = archiving._spool
+    spool._remote = memory_store.Store()
+    spool._remote.frozen.append(spool.waiting()[0].name)
+    with pytest.raises(RemoteError):
+        spool.upload_waiting()
+    archiving._publish_status()
+    assert archiving.reporter.status.stored < 11 and not spool.idle
+
+
+@pytest.mark.parametrize(("cluster_id", "start"), [(7, 14), (8, 10)])
+def test_archiver_continues_only_its_own_clusters_spool(archiving, tmp_path, cluster_id, start):
+    (file := tmp_path / "segment").write_bytes(b"changes")
+    archiving._spool.add(archive.Segment(cluster_id, 11, 14, 1.0, 2.0, "0" * 32), file)
+    assert archiving._choose_start() == start
+
+
+@pytest.mark.parametrize(("is_other", "start"), [(False, 13), (True, 10)])
+def test_archive_of_another_history_is_not_continued(
+    archiving, store, monkeypatch, is_other, start
+):
+    stored_segments.Line(store, Keys(), 10).add(13)
+    monkeypatch.setattr(last_write, "is_contradicted", lambda *_: is_other)
+    assert archiving._choose_start() == start
+
+
+def test_failing_upload_is_reported(archiving, monkeypatch):
+    archive_all(archiving)
+    spool = archiving._spool
+    spool._remote = memory_store.Store()
+    spool._remote.frozen.append(spool.waiting()[0].name)
+    monkeypatch.setattr(time, "sleep", sys.exit)
+    with pytest.raises(SystemExit):
+        spool.run()
+    archiving._publish_status()
+    assert archiving.reporter.status.error
