@@ -35,6 +35,7 @@ from functional import signing
 from keeper.archiver import policy as archiver_policy
 from keeper.archiver.start import Base
 from keeper.backups import retention, verifier
+from keeper.backups.archive_watch import ArchiveWatch
 from keeper.backups.retention import ArchivePruner
 from keeper.standby import primary as primary_link
 from machine import processes, waiting
@@ -178,6 +179,19 @@ class _Run:
         self._charge(cost, lambda: catalog.write_heartbeat(beat), _HOUR / write_access.HEARTBEAT)
         read()
         self._charge(cost, read, 30 + 12 * (_UNITS - 1))  # The elected unit lists most.
+        folder = assess(
+            Stored(site.config.folder, catalog.read()),
+            site.config.claimant,
+            site.online.status().cluster_id,
+        )
+
+        def check_archive() -> None:
+            watch = ArchiveWatch(self._journal)
+            watch.check(site.config, folder, site.remote, 0, time.time(), thorough=False)
+
+        # It is checked half as often while the newest backup has every write.
+        period = journal.check_interval(load.segments) * (1 if load.backups == 1 else 2)
+        self._charge(cost, check_archive, _HOUR / period)
         site.back_up()
         self._charge(cost, read, (3 + _UNITS) * load.backups)
         if load.standby:

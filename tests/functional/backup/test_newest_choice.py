@@ -115,7 +115,7 @@ def test_recovery_keeps_the_archive_up_to_the_damage(site, position):
 
     assert (automatic.revision, blocker) == (revisions[position - 1], "")
     keys = read_keys(site, site.snapshot_of(automatic))
-    assert keys == restored(site, {"time": "latest"})
+    assert keys == restored(site, {"time": "latest", "dry-run": True})
     assert list(keys) == [f"/{number}" for number in range(position)]
 
 
@@ -180,7 +180,7 @@ def test_two_histories_are_never_mixed(site, tmp_path):
     assert list(restored(site, {"time": "latest"}).values()) == ["second"] * 4
 
     damage(site, f"archive/{second[0].name}")
-    assert list(restored(site, {"time": "latest"}).values()) == ["first"] * 3
+    assert list(restored(site, {"time": "latest", "dry-run": True}).values()) == ["first"] * 3
 
     primary = followers.Primary(archive_site.FOLDER, site.keys, 1.0, "export")
     standby = followers.Follower(site.remote, primary, tmp_path / "standby")

@@ -117,11 +117,12 @@ class Mismatched(Scenario):
 
     cause: str = ""
     vanished: tuple[str, ...] = ()
+    hole_end: int = 0
 
     def page(self, unit: int) -> str:
         config = keeper_config.build(units=1, interval=3600.0)
         status = keeper_files.Status(role="holder", interval=3600.0, mismatch=self.cause)
-        status = replace(status, vanished=self.vanished)
+        status = replace(status, vanished=self.vanished, hole_end=self.hole_end)
         return metrics.render(config, status, metrics.EtcdMetrics(LEADS.format(1), 1), NOW)
 
 
@@ -131,6 +132,12 @@ class Mismatched(Scenario):
 def test_backup_mismatch_fires_the_alert_for_its_cause(tmp_path, cause, alert):
     expected = {alert, "EtcdBackupTooOld"}
     assert firing(tmp_path, Mismatched(1, cause=cause), expected, BEFORE + 10) == ""
+
+
+@pytest.mark.parametrize(("minute", "expected"), [(5, set[str]()), (12, {"EtcdBackupNeeded"})])
+def test_hole_fires_its_alert_only_if_it_lasts(tmp_path, minute, expected):
+    expected = expected | {"EtcdBackupTooOld"}
+    assert firing(tmp_path, Mismatched(1, hole_end=5), expected, BEFORE + minute) == ""
 
 
 def test_vanished_backups_fire_their_alert(tmp_path):

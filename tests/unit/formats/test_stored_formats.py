@@ -98,7 +98,9 @@ READERS = {
 
 @samples(*READERS)
 def test_stored_record_file_round_trips(path):
-    assert_kept(path.read_text(), READERS[path.name](path).to_json())
+    # The archiver of 2.0 reported these. Each archiver writes a new status when it starts.
+    stored = {key: value for key, value in load(path).items() if not key.startswith("backlog_")}
+    assert_kept(json.dumps(stored), READERS[path.name](path).to_json())
 
 
 @samples("stamp.json", "fenced.json")

@@ -142,3 +142,10 @@ def test_rules_format_their_durations():
     for rule in rules():
         for text in rule["annotations"].values():
             assert not re.search(r"\{\{ \$value \}\} (s|days)\b", text), rule["alert"]
+
+
+def test_dashboard_has_the_fields_that_grafana_requires():
+    content = json.loads(cos.dashboard())
+    rows = [each for each in content["panels"] if each["type"] == "row"]
+    assert content["annotations"] == {"list": []}
+    assert rows and all(each["collapsed"] is False and each["panels"] == [] for each in rows)

@@ -128,3 +128,16 @@ def test_chain_reaches_every_revision_before_the_first_gap(lines, after, until):
         assert each.first - 1 <= reached < until
         reached = max(reached, each.last)
     assert reached >= min(reach, until)
+
+
+@pytest.mark.parametrize("wanted", [Newest(), Revision(20), Revision(25)], ids=str)
+@pytest.mark.parametrize("checked", [{"compared": False}, {"verified_at": None}], ids=str)
+def test_compared_backup_wins_if_the_archive_continues_it(wanted, checked):
+    uncompared = replace(NEW, **checked)
+    assert choose(history(uncompared, OLD), wanted).base == OLD
+    assert choose(history(uncompared, OLD, segments=ARCHIVE[1:]), wanted).base == uncompared
+
+
+def test_backup_that_was_only_restored_does_not_replace_a_compared_one():
+    confirmed = replace(NEW, verified_at=None, source_confirmed=True)
+    assert choose(history(confirmed, replace(OLD, compared=False)), Newest()).base == confirmed
