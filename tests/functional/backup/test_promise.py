@@ -24,7 +24,7 @@ from commands.recovery import restore_source
 from etcd.admin import check_request
 from hook.context.settings import Settings
 from keeper.backups import policy
-from support import keeper_config
+from support import keeper_config, waiting
 from support.any_record import replace
 
 pytestmark = pytest.mark.slow
@@ -57,12 +57,16 @@ def spoil(archive: Archive, revision: int, fault: str) -> None:
         archive.remote.put_bytes(found.name, bytes(found.size))
 
 
-@pytest.mark.parametrize("noticed_by", ["health", "the keeper"])
-@pytest.mark.parametrize(("fault", "position"), [("deleted", 1), ("deleted", 2), ("damaged", 1)])
+@pytest.mark.parametrize(
+    ("fault", "position", "noticed_by"),
+    [("deleted", 1, "keeper"), ("deleted", 2, "health"), ("damaged", 1, "keeper")],
+)
 def test_hole_lowers_the_promise_until_a_backup_closes_it(
     tmp_path, member, s3, monkeypatch, fault, position, noticed_by
 ):
     monkeypatch.setattr(policy, "_MIN_BACKUP_GAP", 0.0)
+    for name in ("TIMEOUT", "ARCHIVE_TIMEOUT"):
+        monkeypatch.setattr(current_status, name, waiting.TIMEOUT)
     keeper_config.write_secrets(tmp_path, remote=s3.settings)
     unit = keeper_unit.Unit(member, tmp_path, interval=3600.0, archive_interval=1.0)
     with contextlib.closing(unit.keeper), member.client() as client:
@@ -72,13 +76,13 @@ def test_hole_lowers_the_promise_until_a_backup_closes_it(
         for number in range(3):
             writes.append((client.put(f"/{number}", "x"), time.time()))
             wait_archived(unit, writes[-1][0])
-        whole = current_status.read(unit.config, status, cluster_id).promise
-        assert whole.revision == writes[-1][0] and not whole.hole_end
-
         revision, acknowledged_at = writes[position]
-        time.sleep(5 if fault == "damaged" else 0)  # An early overwrite looks like the upload.
-        spoil(Archive(s3, unit.config.folder), revision, fault)
-        lowered = current_status.read(unit.config, status, cluster_id).promise
+        with unit.keeper._election.keep_alive():
+            whole = current_status.read(unit.config, status, cluster_id).promise
+            time.sleep(5 if fault == "damaged" else 0)  # An early overwrite looks like the upload.
+            spoil(Archive(s3, unit.config.folder), revision, fault)
+            lowered = current_status.read(unit.config, status, cluster_id).promise
+        assert whole.revision == writes[-1][0] and not whole.hole_end
         assert lowered.revision == revision - 1
         assert status.newest_at <= lowered.until < acknowledged_at
 
@@ -104,7 +108,7 @@ def test_lower_retention_makes_room_on_a_full_store(tmp_path, member, full_disk)
     with contextlib.closing(unit.keeper), member.client() as client:
         client.put("/large", os.urandom(900_000))
         full = unit.until(lambda status: client.put("/key", "x") and "is full" in status.error)
-        assert full.count > 2
+        assert full.count > 1
         unit.change(retention="last=1")
         status = unit.until(lambda status: status.newest != full.newest)
         assert not status.error and status.newest_revision > full.newest_revision

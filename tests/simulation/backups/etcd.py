@@ -226,7 +226,7 @@ def _as_worker() -> Generator[tuple[pathlib.Path, store.Remote]]:
     """Yield a directory and the remote, and report errors as the worker process does."""
     try:
         with work_directory() as folder:
-            yield folder, store.Remote(CLOCK.world.buckets["primary"])
+            yield folder, CLOCK.world.machine.config.root()
     except (RemoteError, errors.EtcdError) as error:
         kind = verify.VerificationError if verify.is_damage(error) else verify.InconclusiveError
         raise kind(str(error)) from error

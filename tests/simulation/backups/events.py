@@ -17,13 +17,11 @@ from backup import keeper_files
 from backup.catalog import manifest as backup_manifest
 from backup.continuity.missing import FolderMemory
 from backup.local.store import LocalStore
-from backup.remote.encryption import Passphrases
 from etcd.changelog.auth import AuthState
 from simulation.backups import heir, invariants, juju
 from simulation.backups.pace import Pace
 from simulation.backups.runner import Runner
 from simulation.backups.world import DAY, FOLDER, HOUR, Killed, Violation, keys_of
-from support.any_record import replace
 
 if TYPE_CHECKING:
     from simulation.backups.store import Bucket
@@ -105,14 +103,21 @@ class Events(Runner):
     def on_change_passphrase(self) -> None:
         """Set a new passphrase, or none, on every application. The old one becomes `previous`."""
         world, before = self.world, self.world.machine
-        key = self.random.choice(("", *[f"{world.next_number():08x}"] * 3))
+        text = self.random.choice(("off", *[f"passphrase {world.next_number():08x}"] * 3))
+        previous = "\n".join(
+            each for _, each in world.buckets["primary"].settings.passphrases.texts
+        )
+        world.secret = {"passphrase": text, "previous": previous}
         for bucket in world.buckets.values():
-            texts = (*bucket.settings.passphrases.texts, *([(key, key)] if key else ()))
-            bucket.settings = replace(bucket.settings, passphrases=Passphrases(key, texts))
-        for app in filter(None, (world.app, world.other)):
+            bucket.settings = juju.add_passphrases(bucket.settings, world.secret)
+        for app in filter(None, (world.app, world.other, self.standby and self.standby.app)):
             world.machine = app.machines[0]
             self.configure()
         world.machine = before
+        heir.check_promise(world)
+        if world.is_calm and self.random.random() < 0.5:
+            self.poll_all(2)
+            heir.check_promise(world, alone=True)
 
     def on_restore(self) -> None:
         self.restore(time="latest")
@@ -198,7 +203,7 @@ class Events(Runner):
         if self.standby is None and self.world.app.options["remote"]:
             self.start_standby()
         if self.standby:
-            self.poll_standby()
+            heir.check_standby(self.world, self.standby, self.poll_standby)
 
     # Other applications
 

@@ -23,7 +23,7 @@ _OPENINGS = {
     2: ("wait_hours", "inherit", "wait_days"),
 }
 
-_BREAKS_PROMISES = ("corrupt", "expire", "change_passphrase", "miss_comparison")
+_BREAKS_PROMISES = ("corrupt", "expire", "miss_comparison")
 
 SHORT_RUN = range(200)
 """The seeds that `make test` plays."""

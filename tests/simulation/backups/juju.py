@@ -14,7 +14,7 @@ import errors
 from backup import keeper_files
 from backup.local.catalog import LocalCatalog
 from backup.pitr.archive import DamagedError
-from backup.remote import rclone, selection
+from backup.remote import encryption, rclone, selection
 from backup.remote.error_map import RemoteError
 from backup.restore import fetch
 from cluster.analysis import revision_bump
@@ -32,6 +32,8 @@ from simulation.backups.world import CLOCK, FOLDER, Violation
 
 if TYPE_CHECKING:
     from backup.admin.operations import Operations
+    from backup.remote.encryption import Passphrases
+    from backup.remote.settings import RemoteSettings
     from cluster.model.generation import Snapshot as Source
     from simulation.backups.world import Application, Machine, Snapshot
 
@@ -104,12 +106,27 @@ class Node:
         return etcd.CLIENT
 
 
+def _find_settings(bucket: str) -> RemoteSettings:
+    world = CLOCK.world
+    return (bucket == "primary" and world.machine.app.remote) or world.buckets[bucket].settings
+
+
+def add_passphrases(
+    settings: RemoteSettings,
+    secret: dict[str, str] | None,
+    inherited: Passphrases = encryption.NONE,
+) -> RemoteSettings:
+    """Return a remote as a hook finds it, given `backup-passphrase` and an export."""
+    choices = selection.Choice(selection.RemoteState.READY, settings), selection.OFF
+    return selection.encrypt(choices, secret, None, inherited)[0].settings
+
+
 def build_backups(node: Node | None = None) -> Backups:
     world = CLOCK.world
     options = world.machine.app.options
 
     def choose(name: str, wanted: bool) -> selection.Choice:
-        ready = selection.Choice(selection.RemoteState.READY, world.buckets[name].settings)
+        ready = selection.Choice(selection.RemoteState.READY, _find_settings(name))
         return ready if wanted and options["remote"] else selection.OFF
 
     copy = choose("copy", options["copy"])
@@ -125,7 +142,7 @@ def configure_keeper() -> None:
     world = CLOCK.world
     machine, app = world.machine, world.machine.app
     claimant, options = build_backups().claimant, dict(app.options)
-    remote, copy = (world.buckets[name].settings for name in ("primary", "copy"))
+    remote, copy = (_find_settings(name) for name in ("primary", "copy"))
     options["copy"] = copy.fingerprint if options["copy"] and options["remote"] else ""
     options["remote"] = remote.fingerprint if options["remote"] else ""
     machine.config = keeper_files.Config(

@@ -15,6 +15,7 @@ import secrets
 import tempfile
 import time
 import types
+import zlib
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -26,7 +27,7 @@ from backup.catalog.manifest import Manifest
 from backup.catalog.owner import Deletions, FolderOwner, Heartbeat
 from backup.catalog.repository import Catalog
 from backup.pitr import lease_check
-from backup.remote import rclone
+from backup.remote import encryption, rclone
 from backup.remote.settings import RemoteSettings
 from backup.restore import client_keys
 from commands.recovery import restore_source
@@ -46,7 +47,7 @@ from simulation.backups.world import CLOCK, Violation, require
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator
 
-_PARSED = ("type", "store_options", "fingerprint", "local_folders")
+_PARSED = ("type", "store_options", "fingerprint", "local_folders", "key")
 _check_plan = lease_check.check_plan
 
 
@@ -193,6 +194,7 @@ def installed() -> Generator[pathlib.Path]:
         (Catalog, "read", store.read_catalog),
         # Faster ways to the same results.
         (snapshot_hash, "digest", _digest),
+        (encryption, "_derive_key", lambda text: f"{zlib.crc32(text.encode()):08x}"),
         (codec.Codec, "read_json", remember(codec.Codec.read_json)),
         (FolderOwner, "from_json", staticmethod(remember(FolderOwner.from_json))),
         (Heartbeat, "from_json", staticmethod(remember(Heartbeat.from_json))),

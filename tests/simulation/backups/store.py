@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING
 
 from backup.catalog import listing, owner
 from backup.catalog.listing import Listing
-from backup.remote import lsjson
-from backup.remote.encryption import Encryption
+from backup.remote import encryption, lsjson
 from backup.remote.error_map import Kind, RemoteError
+from backup.remote.objects import Objects
 from backup.remote.settings import RemoteSettings
 from keeper import host
 from simulation.backups import duties, records
@@ -18,14 +18,14 @@ from simulation.backups.world import CLOCK
 
 if TYPE_CHECKING:
     import pathlib
-    from collections.abc import Callable, Iterable
+    from collections.abc import Callable, Iterable, Sequence
 
     from backup.catalog.repository import Catalog
-    from backup.keeper_files import Config
 
 BUCKET = RemoteSettings(config="[s]\ntype = s3\n", path="s:bucket")
 SECOND_BUCKET = RemoteSettings(config="[s]\ntype = s3\n", path="s:copies")
 SHARE = RemoteSettings(config="", path="/share")
+_ENCRYPTION_BYTES = 48  # that `crypt` adds to a small object
 _WRITES = {".db": "backup", ".seg": "segment", "heartbeat": "heartbeat"}  # by part of the name
 
 
@@ -33,6 +33,7 @@ class Bucket:
     """The objects of one store, each with its content and the true time of its upload.
 
     Attributes:
+        settings: those that the operator has given to the applications.
         originals: the earlier content of each damaged object.
         keys: the key of the passphrase with which each object was written, or "".
         locked_for: the seconds for which an object can be neither overwritten nor deleted.
@@ -57,26 +58,16 @@ class Bucket:
         return name in self.objects and CLOCK.world.now < self.objects[name][1] + self.locked_for
 
     def describe(self, name: str, place: str) -> lsjson.RemoteObject:
-        """Return the entry of an object in a listing of the folder `place`."""
+        """Return an object's entry in the store's own listing of the folder `place`."""
         data, at = self.objects[place + name]
         self.listed_at = max(self.listed_at, at)
-        key, known = self.keys.get(place + name, ""), self.settings.passphrases
-        if key == known.current:
-            return lsjson.RemoteObject(name, len(data), at, key=key)
-        state = Encryption.PREVIOUS if key in known.keys else Encryption.UNKNOWN
-        return lsjson.RemoteObject(
-            name, len(data), at, "", key, state if key else Encryption.CLEAR
-        )
+        key = self.keys.get(place + name, "")
+        size = len(data) + (_ENCRYPTION_BYTES if key else 0)
+        return lsjson.RemoteObject(encryption.stored_name(name, key) if key else name, size, at)
 
 
 class Store(host.StoreAccess):
     """The keeper's access to the buckets."""
-
-    def primary(self, config: Config) -> Remote:
-        return Remote(CLOCK.world.buckets["primary"])
-
-    def secondary(self, config: Config) -> Remote | None:
-        return Remote(CLOCK.world.buckets["copy"]) if config.copy else None
 
     def uploader(self, folder: Remote) -> Remote:
         return folder
@@ -84,31 +75,36 @@ class Store(host.StoreAccess):
 
 def open_remote(settings: RemoteSettings, *_: object, **__: object) -> Remote:
     """Return the root of the bucket that some settings name."""
-    return Remote(CLOCK.world.buckets["copy" if settings.path == "s:copies" else "primary"])
+    return Remote(
+        CLOCK.world.buckets["copy" if settings.path == "s:copies" else "primary"], settings
+    )
 
 
 def read_catalog(catalog: Catalog, *, heartbeat: bool = True) -> Listing:
     """Do what `Catalog.read` does, without a copy of the manifests on disk."""
-    folder = catalog.remote.child(listing.SNAPSHOTS)
-    found = folder.read_all()
+    folder = catalog._snapshots
+    entries = folder.list()
     folder.record("listing")
-    if not found:
+    if not entries:
         return Listing((), listed_at=time.time())
-    entries = folder.describe_all(found)
-    texts = {each.name: found[each.name][0].decode() for each in entries if each.is_readable}
+    texts = {
+        each.name: folder.read_listed(each.name).decode() for each in entries if each.is_readable
+    }
     if not heartbeat:
         texts.pop(owner.HEARTBEAT_FILE, None)
     return listing.build_listing(entries, texts, time.time(), catalog._keys)
 
 
-class Remote:
-    """The parts of `rclone.Remote` that backups use, for one folder of a bucket."""
+class Remote(Objects):
+    """The parts of `rclone.Remote` that backups use, for one folder of a bucket.
+
+    It has only the passphrases that the charm has given it. `Objects` decides what they can read.
+    """
 
     location = "the store"
 
-    def __init__(self, bucket: Bucket, place: str = "") -> None:
-        self._bucket, self._place = bucket, place
-        self.settings = bucket.settings
+    def __init__(self, bucket: Bucket, settings: RemoteSettings, place: str = "") -> None:
+        self._bucket, self.settings, self._place = bucket, settings, place
 
     def _request(self, *, writes: bool = False) -> dict[str, tuple[bytes, float]]:
         if CLOCK.world.on_request:
@@ -128,7 +124,12 @@ class Remote:
             world.log(world.requests[-1])
 
     def child(self, folder: str) -> Remote:
-        return Remote(self._bucket, f"{self._place}{folder}/")
+        return Remote(self._bucket, self.settings, f"{self._place}{folder}/")
+
+    def partly(self) -> Remote:
+        remote = Remote(self._bucket, self.settings, self._place)
+        remote.lists_partly = True
+        return remote
 
     def with_rate_limit(self, _: float) -> Remote:
         return self
@@ -145,33 +146,43 @@ class Remote:
     def list_folders(self, *_: object, **__: object) -> tuple[str, ...]:
         return ()
 
-    def read_all(self, prefix: str = "") -> dict[str, tuple[bytes, float]]:
-        place = f"{self._place}{prefix}/" if prefix else self._place
-        objects = self._request().items()
-        return {name[len(place) :]: each for name, each in objects if name.startswith(place)}
+    def _path(self, name: str) -> str:
+        return f"{self._place}{name}/" if name else self._place
 
-    def describe_all(self, names: Iterable[str], prefix: str = "") -> list[lsjson.RemoteObject]:
-        place = f"{self._place}{prefix}/" if prefix else self._place
-        return [self._bucket.describe(name, place) for name in names]
+    def _check_crypt_password(self) -> None:
+        pass
 
-    def list(self, prefix: str = "") -> list[lsjson.RemoteObject]:
-        return self.describe_all(sorted(self.read_all(prefix)), prefix)
+    def _list(self, source: Sequence[str]) -> tuple[lsjson.RemoteObject, ...]:
+        place = source[-1]
+        names = sorted(name[len(place) :] for name in self._request() if name.startswith(place))
+        return tuple(self._describe(name, place) for name in names)
+
+    def _describe(self, name: str, place: str) -> lsjson.RemoteObject:
+        stored = self._bucket.describe(name, place)
+        return self._decode(stored) if self._bucket.settings.passphrases.texts else stored
 
     def scan(self, prefix: str, on_entry: Callable[[lsjson.RemoteObject], object]) -> None:
-        for entry in self.list(prefix):
+        for entry in self._list([self._path(prefix)]):
             on_entry(entry)
         if not prefix:
             self.record("archive listing")
 
     def find(self, name: str) -> lsjson.RemoteObject | None:
         found = self._request().get(self._place + name)
-        return found and self._bucket.describe(name, self._place)
+        return found and self._describe(name, self._place)
+
+    def read_listed(self, name: str) -> bytes:
+        """Return the content of an object that a listing has shown as readable."""
+        return self._bucket.objects[self._place + name][0]
+
+    def _decrypt(self, name: str) -> bytes:
+        if not self._describe(name, self._place).is_readable:
+            raise self.passphrase_error()
+        return self.read_listed(name)
 
     def get_bytes(self, name: str, *_: object) -> bytes:
-        if found := self._request().get(self._place + name):
-            if not self._bucket.describe(name, self._place).is_readable:
-                raise RemoteError(Kind.PASSPHRASE, f"{name} needs another passphrase")
-            return found[0]
+        if self._place + name in self._request():
+            return self._decrypt(name)
         raise RemoteError(Kind.NOT_FOUND, f"{name} does not exist")
 
     peek = get_bytes
@@ -182,8 +193,8 @@ class Remote:
     def get_all(self, names: Iterable[str], local: pathlib.Path, _: int) -> None:
         objects = self._request()
         for name in names:
-            if found := objects.get(self._place + name):
-                (local / name).write_bytes(found[0])
+            if self._place + name in objects:
+                (local / name).write_bytes(self._decrypt(name))
 
     def put(self, local: pathlib.Path | bytes, name: str, **_: object) -> None:
         data = local if isinstance(local, bytes) else local.read_bytes()
@@ -202,7 +213,7 @@ class Remote:
         objects = self._request(writes=True)
         if name.endswith(".db") and self._bucket.count_backups() >= self._bucket.max_backups:
             raise RemoteError(Kind.FULL, "the store is full")
-        key = self._bucket.settings.passphrases.current
+        key = self._key
         # Under another passphrase, the store has the object under another name.
         if self._bucket.keys.get(self._place + name, "") == key:
             self._check_unlocked(name)

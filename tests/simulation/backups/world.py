@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     import pathlib
     from collections.abc import Callable, Iterable, Iterator
 
+    from backup.remote.settings import RemoteSettings
     from cluster.model.generation import Generation
     from etcd.changelog.segment import Header
     from etcd.client.responses import KeyValue
@@ -133,6 +134,7 @@ class Application:
         restored: the generation of its last restore from a backup.
         message: the result of the operator's last command.
         wrote_at: when it last wrote to the primary remote.
+        remote: its primary remote, if that is not the one that the operator gives all others.
     """
 
     deployment: int
@@ -147,6 +149,7 @@ class Application:
     down: bool = False
     message: str = ""
     wrote_at: float = 0.0
+    remote: RemoteSettings | None = None
 
     @property
     def keys(self) -> Keys:
@@ -208,6 +211,7 @@ class World:
         disturbed: another fault has happened, and the keepers may not have recovered from it.
         tampered_at: when something last took objects from a store, or damaged one.
         commanding: an operator's command is running.
+        secret: the fields of `backup-passphrase`, or None if the option is not set.
         requests: what the running step has asked of the stores. See `pace`.
     """
 
@@ -230,6 +234,7 @@ class World:
         self.reverted = self.skewed = self.corrupted = self.commanding = False
         self.disturbed = False
         self.tampered_at = 0.0
+        self.secret: dict[str, str] | None = None
         self.folders: dict[str, Any] = {}  # see `records.read_folder`
         self.requests: list[str] = []
         self.app: Application

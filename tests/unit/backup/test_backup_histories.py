@@ -41,6 +41,22 @@ def test_threats_to_the_folder_keep_invariants(script):
     assert not {seed: why for seed, why in found.items() if why}
 
 
+@pytest.mark.parametrize(
+    "script",
+    [
+        ("wait", "standby", "change_passphrase", "write", "change_passphrase", "standby"),
+        ("wait", "miss_comparison"),
+        ("lose_segment",),
+        ("fill_store",),
+    ],
+    ids="-".join,
+)
+def test_new_application_restores_what_health_promised(script):
+    with seams.installed() as root:
+        found = {seed: history.play(root, seed, script) for seed in range(15)}
+    assert not {seed: why for seed, why in found.items() if why}
+
+
 def test_expired_backup_on_a_locked_store_is_not_copied_again():
     with seams.installed() as root:
         script = ("back_up", "replace_units", "interrupt", "wait", "wait", "back_up", "wait")
