@@ -185,13 +185,17 @@ class _Run:
             site.online.status().cluster_id,
         )
 
+        watch = ArchiveWatch(self._journal)
+
         def check_archive() -> None:
-            watch = ArchiveWatch(self._journal)
             watch.check(site.config, folder, site.remote, 0, time.time(), thorough=False)
 
         # It is checked half as often while the newest backup has every write.
         period = journal.check_interval(load.segments) * (1 if load.backups == 1 else 2)
         self._charge(cost, check_archive, _HOUR / period)
+        if journal.is_large(load.segments) and load.backups == 1:
+            probes = _HOUR / journal.PROBE_INTERVAL
+            self._charge(cost, lambda: watch.probe(site.config, site.remote), probes)
         site.back_up()
         self._charge(cost, read, (3 + _UNITS) * load.backups)
         if load.standby:

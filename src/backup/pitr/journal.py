@@ -29,7 +29,9 @@ _ONE_REQUEST = 1000  # objects in one page of an S3 listing
 _SEGMENTS_PER_HOUR = 2500
 _MAX_AGE = 86400.0
 CHECK_INTERVAL = 150.0
-"""Seconds between two checks of an archive, for each request that its listing takes."""
+"""Seconds between two checks of an archive that one request lists."""
+PROBE_INTERVAL = 300.0
+"""Seconds between two probes of a larger archive. Its checks are as far apart for each request."""
 
 
 def append(path: pathlib.Path, segment: Segment) -> None:
@@ -87,12 +89,17 @@ def listing_lifetime(count: int) -> float:
 
     The time grows with the archive, so that the cost per hour does not.
     """
-    return 0.0 if count <= _ONE_REQUEST else min(3600 * count / _SEGMENTS_PER_HOUR, _MAX_AGE)
+    return min(3600 * count / _SEGMENTS_PER_HOUR, _MAX_AGE) if is_large(count) else 0.0
+
+
+def is_large(count: int) -> bool:
+    """Return whether listing an archive of `count` segments takes several requests."""
+    return count > _ONE_REQUEST
 
 
 def check_interval(count: int) -> float:
     """Return the seconds between two checks that an archive of `count` segments is complete."""
-    return CHECK_INTERVAL * max(math.ceil(count / _ONE_REQUEST), 1)
+    return PROBE_INTERVAL * math.ceil(count / _ONE_REQUEST) if is_large(count) else CHECK_INTERVAL
 
 
 class CachedListing:

@@ -3,6 +3,9 @@
 rclone can only list a whole folder, at one request for each 1,000 segments. So a larger archive is
 checked less often (`journal.check_interval`). A check downloads only the segments that seem to
 have been overwritten, unless `health` has found a hole and asked for it.
+
+Between two checks of a large archive, a *probe* downloads one recent segment. That costs one
+request, and shows within minutes that the archive was emptied, or that the store drops uploads.
 """
 
 from __future__ import annotations
@@ -47,6 +50,7 @@ class ArchiveWatch:
         self.result = ArchiveCheck()
         self._known: dict[int, float] = {}  # see `vanished.count_segments`
         self._last = 0  # the highest revision that a check has covered
+        self._sample: Segment | None = None  # the segment for the next probe
         # Whether each downloaded segment was intact, by its name and its time in the store.
         self._intact: dict[tuple[str, float], bool] = {}
 
@@ -90,8 +94,21 @@ class ArchiveWatch:
             log.warning("The archive has a hole, which ends at revision %d", hole_end)
         self.result = ArchiveCheck(now, folder.newest.revision, hole_end, len(listed))
         self._known = _index(listed)
+        self._sample = _find_last(listed)
         self._last = max([after, *known, *self._known])
         return vanished.count_segments(known, listed, config, now)
+
+    def probe(self, config: Config, remote: rclone.Remote) -> bool:
+        """Return whether the segment that was the newest at the last probe or check is intact.
+
+        The errors are those of `check`.
+        """
+        sample = self._sample
+        self._sample = _find_last(journal.read(self._journal)) or sample
+        if sample is None:
+            return True
+        with create.work_directory(pathlib.Path(config.workdir)) as directory:
+            return bool(Archive(remote, config.folder).download_intact([sample], directory))
 
     def _find_damaged(
         self, config: Config, archive: Archive, found: Assessment, *, thorough: bool
@@ -109,6 +126,10 @@ class ArchiveWatch:
                 intact = set(archive.download_intact(wanted, directory))
             self._intact |= {(each.name, each.stored): each in intact for each in wanted}
         return {name for (name, _), is_intact in self._intact.items() if not is_intact}
+
+
+def _find_last(segments: Sequence[Segment]) -> Segment | None:
+    return next((each for each in reversed(segments) if not each.is_empty), None)
 
 
 def _index(segments: Sequence[Segment]) -> dict[int, float]:

@@ -52,6 +52,7 @@ class Timers(msgspec.Struct, frozen=True):
         backup_failed_at: when a backup failed, unless none is due any more.
         uncompared_at: when the newest backup was taken without a comparison with the members.
         checked_at: when it last tried to check the archive.
+        probed_at: when it last tried to probe the archive.
         full_at: when a backup failed for lack of space, unless one has succeeded since.
         replacements: how many backups in a row it took because the one before was unsound.
     """
@@ -67,6 +68,7 @@ class Timers(msgspec.Struct, frozen=True):
     backup_failed_at: float = 0.0
     uncompared_at: float = 0.0
     checked_at: float = 0.0
+    probed_at: float = 0.0
     full_at: float = 0.0
     replacements: int = 0
 
@@ -211,9 +213,15 @@ class BackUp(msgspec.Struct, frozen=True):
 
 
 class CheckArchive(msgspec.Struct, frozen=True):
-    """Look for a hole in the archive. With `thorough`, download the segments that matter."""
+    """Look for a hole in the archive. See `keeper.backups.archive_watch`.
+
+    Attributes:
+        thorough: download the segments that a restore of the newest data needs.
+        probe: do nothing more if a probe succeeds.
+    """
 
     thorough: bool = False
+    probe: bool = False
 
 
 class PruneArchive(msgspec.Struct, frozen=True):
@@ -494,14 +502,18 @@ def _check_archive(view: BackupView, folder: Assessment) -> Step | None:
         return None
     if view.poll.check_requested:
         return CheckArchive(thorough=True)
-    interval = journal.check_interval(view.check.count)
+    is_idle = folder.newest.revision == view.poll.revision  # `latest` then needs no segment.
+    interval = journal.check_interval(view.check.count) * (2 if is_idle else 1)
     if view.timers.checked_at != view.check.at:  # The last attempt failed.
         interval = journal.CHECK_INTERVAL
     elif not view.check.holds_for(folder):
         return CheckArchive()
-    elif folder.newest.revision == view.poll.revision:  # No restore of `latest` needs a segment.
-        interval *= 2
-    return CheckArchive() if view.now - view.timers.checked_at >= interval else None
+    if view.now - view.timers.checked_at >= interval:
+        return CheckArchive()
+    since = view.now - max(view.timers.checked_at, view.timers.probed_at)
+    probes = journal.is_large(view.check.count) and not is_idle
+    due = probes and since >= journal.PROBE_INTERVAL
+    return CheckArchive(thorough=True, probe=True) if due else None
 
 
 def _prune(view: BackupView, folder: Assessment) -> Step | None:

@@ -372,9 +372,12 @@ class BackupScheduler:
         self, step: policy.CheckArchive, view: BackupView, folder: BackupFolder
     ) -> None:
         assert view.folder and view.archiver  # noqa: S101
-        self._set_timers(checked_at=view.now)
+        self._set_timers(probed_at=view.now)
         uploaded = view.archiver.stored if view.archiver.cluster_id == folder.cluster_id else 0
         try:
+            if step.probe and self._watch.probe(view.config, folder.remote):
+                return
+            self._set_timers(checked_at=view.now)
             count = self._watch.check(
                 view.config, view.folder, folder.remote, uploaded, view.now, thorough=step.thorough
             )
@@ -383,9 +386,9 @@ class BackupScheduler:
             return
         if count:
             count += self.status.vanished_segments
-            self.status = structs.replace(
-                self.status, vanished_segments=count, vanished_at=view.now
-            )
+            # The operator may have accepted the loss since the folder was listed.
+            at = max(self.status.vanished_at, view.folder.listing.listed_at)
+            self.status = structs.replace(self.status, vanished_segments=count, vanished_at=at)
             self._prune_again()
 
     def _prune_again(self) -> None:

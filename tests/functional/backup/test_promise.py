@@ -59,7 +59,12 @@ def spoil(archive: Archive, revision: int, fault: str) -> None:
 
 @pytest.mark.parametrize(
     ("fault", "position", "noticed_by"),
-    [("deleted", 1, "keeper"), ("deleted", 2, "health"), ("damaged", 1, "keeper")],
+    [
+        ("deleted", 1, "keeper"),
+        ("deleted", 2, "health"),
+        ("damaged", 1, "keeper"),
+        ("deleted", 2, "probe"),
+    ],
 )
 def test_hole_lowers_the_promise_until_a_backup_closes_it(
     tmp_path, member, s3, monkeypatch, fault, position, noticed_by
@@ -89,6 +94,10 @@ def test_hole_lowers_the_promise_until_a_backup_closes_it(
         hooks = unit.triggered
         if noticed_by == "health":
             check_request.send(client)
+        elif noticed_by == "probe":  # The archive is large, so it is not listed for hours.
+            monkeypatch.setattr(journal, "is_large", lambda _: True)
+            monkeypatch.setattr(journal, "check_interval", lambda _: 3600.0)
+            monkeypatch.setattr(journal, "PROBE_INTERVAL", 1.0)
         else:
             monkeypatch.setattr(journal, "CHECK_INTERVAL", 1.0)
         status = unit.until(lambda status: status.newest_revision >= writes[-1][0])

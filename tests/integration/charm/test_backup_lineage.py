@@ -183,12 +183,10 @@ def test_latest_passes_over_a_damaged_backup(cluster):
     eventually(lambda: cluster.get("kept", unit) == "original-value", 300, every=3)
     cluster.wait_healthy(3)
 
-    sources = ({"backup_id": "latest"}, {"time": "latest"})
-    previews = [dict(cluster.run("restore", dry_run=True, **each).results) for each in sources]
-    print(previews)
-    warnings = [each.pop("warning", "") for each in previews]
-    assert [sound in str(each) for each in previews] == [True, True]
-    assert [damaged in each for each in warnings] == [True, True]
-    restore(cluster, time="latest")
+    preview = dict(cluster.run("restore", dry_run=True, backup_id="latest").results)
+    assert damaged in preview.pop("warning") and sound in str(preview)
+    stopped = cluster.refusal("restore", time="latest")
+    assert f"backup {damaged} is not used" in stopped and f"backup-id={sound}" in stopped
+    restore(cluster, backup_id=sound)
     cluster.wait_healthy(3, timeout=400)
     assert {cluster.get("kept", each) for each in cluster.units()} == {"original-value"}
