@@ -15,7 +15,7 @@ from msgspec import structs
 import background
 import errors
 from backup import create, keeper_files
-from backup.continuity import promise, summary
+from backup.continuity import promise, reverted, summary
 from backup.continuity.assessment import Assessment, Stored, assess
 from backup.continuity.missing import FolderMemory
 from backup.continuity.promise import Promise, Reading
@@ -95,6 +95,10 @@ def _check(
     """Yield the result for the backups, and then one with the archive, which takes longer."""
     remote = config.root()
     found = assess_folder(config, remote, cluster_id)
+    is_current = status.generation == config.generation
+    if is_current and status.mismatch == reverted.CAUSE and not found.denial:
+        yield CurrentStatus(status, Promise())  # The store has refused to record the revert.
+        return
     now = time.time()
     status = summary.summarise(status, found, now)
     # The store may have refused to record which backup failed.

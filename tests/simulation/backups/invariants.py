@@ -21,7 +21,8 @@ if TYPE_CHECKING:
     from simulation.backups.store import Bucket
     from simulation.backups.world import Application, Snapshot, World
 
-_ORDINARY_WARNINGS = ("before the last restore",)
+# The backup that a unit takes at its removal cannot be compared.
+_ORDINARY_WARNINGS = ("before the last restore", "never compared")
 
 
 def prepare(world: World, chosen: juju.Chosen | None) -> Snapshot | None:

@@ -57,6 +57,13 @@ def test_new_application_restores_what_health_promised(script):
     assert not {seed: why for seed, why in found.items() if why}
 
 
+def test_health_keeps_a_revert_that_the_store_refused_to_record():
+    with seams.installed() as root:
+        script = ("wait_hours", "inherit", "wait_days", "set_retention", "move_leader", "compact")
+        later = ("store_read_only", "resume", "wait", "resume")
+        assert history.play(root, 3906, (*script, *later)) == ""
+
+
 def test_expired_backup_on_a_locked_store_is_not_copied_again():
     with seams.installed() as root:
         script = ("back_up", "replace_units", "interrupt", "wait", "wait", "back_up", "wait")
