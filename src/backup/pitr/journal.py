@@ -105,7 +105,8 @@ def check_interval(count: int) -> float:
 class CachedListing:
     """An archive's last listing, with this unit's uploads and deletions since.
 
-    Changes by anyone else appear after at most `lifetime(count)` seconds.
+    Changes by anyone else appear after at most `lifetime(count)` seconds. A small archive is
+    listed every time.
     """
 
     def __init__(self, lifetime: Callable[[int], float] = listing_lifetime) -> None:
@@ -143,7 +144,8 @@ class CachedListing:
             found = tuple(sorted(current, key=lambda each: each.name))
         else:
             found = archive.list_segments()
-            self._expires = time.monotonic() + self._lifetime(len(found))
+            lifetime = self._lifetime(len(found)) if is_large(len(found)) else 0.0
+            self._expires = time.monotonic() + lifetime
         self._packed = msgspec.msgpack.encode(found)
         self._settings = settings
         self._added = []

@@ -329,7 +329,7 @@ class Runner:
         elif action == "verify-backup":
             with self.command():
                 juju.build_operations().verify(given["backup_id"])
-        elif action != "list-backups":
+        elif action not in ("list-backups", "snapshot"):
             raise Violation(f"the advice is not known: {command} for {app.options}")
 
     def back_up(self, **params: object) -> None:
