@@ -29,7 +29,9 @@ _ONE_REQUEST = 1000  # objects in one page of an S3 listing
 _SEGMENTS_PER_HOUR = 2500
 _MAX_AGE = 86400.0
 CHECK_INTERVAL = 150.0
-"""Seconds between two checks of an archive, for each request that its listing takes."""
+"""Seconds between two checks of an archive that one request lists."""
+PROBE_INTERVAL = 300.0
+"""Seconds between two probes of a larger archive. Its checks are as far apart for each request."""
 
 
 def append(path: pathlib.Path, segment: Segment) -> None:
@@ -87,18 +89,24 @@ def listing_lifetime(count: int) -> float:
 
     The time grows with the archive, so that the cost per hour does not.
     """
-    return 0.0 if count <= _ONE_REQUEST else min(3600 * count / _SEGMENTS_PER_HOUR, _MAX_AGE)
+    return min(3600 * count / _SEGMENTS_PER_HOUR, _MAX_AGE) if is_large(count) else 0.0
+
+
+def is_large(count: int) -> bool:
+    """Return whether listing an archive of `count` segments takes several requests."""
+    return count > _ONE_REQUEST
 
 
 def check_interval(count: int) -> float:
     """Return the seconds between two checks that an archive of `count` segments is complete."""
-    return CHECK_INTERVAL * max(math.ceil(count / _ONE_REQUEST), 1)
+    return PROBE_INTERVAL * math.ceil(count / _ONE_REQUEST) if is_large(count) else CHECK_INTERVAL
 
 
 class CachedListing:
     """An archive's last listing, with this unit's uploads and deletions since.
 
-    Changes by anyone else appear after at most `lifetime(count)` seconds.
+    Changes by anyone else appear after at most `lifetime(count)` seconds. A small archive is
+    listed every time.
     """
 
     def __init__(self, lifetime: Callable[[int], float] = listing_lifetime) -> None:
@@ -136,7 +144,8 @@ class CachedListing:
             found = tuple(sorted(current, key=lambda each: each.name))
         else:
             found = archive.list_segments()
-            self._expires = time.monotonic() + self._lifetime(len(found))
+            lifetime = self._lifetime(len(found)) if is_large(len(found)) else 0.0
+            self._expires = time.monotonic() + lifetime
         self._packed = msgspec.msgpack.encode(found)
         self._settings = settings
         self._added = []
