@@ -79,7 +79,8 @@ restore:
       minimum: 1
       x-allow-empty: [path, backup-id, revision]
       description: |
-        "latest" restores all that can be recovered: the best backup, plus any archived changes. Or
+        "latest" restores all that can be recovered: the best backup, plus any archived changes. It
+        first saves a running cluster's last writes, and stops if it would leave out newer data. Or
         give a time such as 2026-12-18T19:00:00Z or 10m. Without the archive, it must be that of a
         backup or a local snapshot.
     revision:

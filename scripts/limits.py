@@ -6,15 +6,17 @@
 from typing import TYPE_CHECKING
 
 from backup import schedule, verify
+from backup.admin import current_status
 from backup.catalog import pins
-from backup.pitr import pruning
+from backup.continuity import promise
+from backup.pitr import journal, pruning
 from backup.remote import process as rclone_process
 from backup.remote import settings as remote_settings
 from backup.restore import unpacker
 from cluster.access import admission, cutoff
 from cluster.analysis import data_gate, queries
+from cluster.maintenance import blocking, room
 from cluster.maintenance import policy as maintenance
-from cluster.maintenance import room
 from cluster.model import versions
 from cluster.model.view import Policy
 from cluster.rules import restore, stalls
@@ -199,6 +201,24 @@ def backups() -> Rows:
             "replaces the upload limit, and is the only limit of `create-backup`.",
         ),
         (
+            "Speed of a backup after a hole or a doubt",
+            f"Read and uploaded at {size(schedule.URGENT_RATE)}/s, or as above if that is faster",
+        ),
+        (
+            "The keeper's check of the archive",
+            f"Up to 1,000 segments are listed every {duration(journal.CHECK_INTERVAL)}. A larger "
+            f"archive is probed every {duration(journal.PROBE_INTERVAL)}, and listed less often: "
+            f"every {duration(journal.check_interval(60_000))} for a busy week. While the newest "
+            "backup has every write, listings are half as frequent.",
+        ),
+        (
+            "`health`'s check of the remote",
+            f"{duration(current_status.TIMEOUT)} for the backups, and "
+            f"{duration(current_status.ARCHIVE_TIMEOUT)} for the archive. It downloads the "
+            f"segments since the newest backup, up to {promise.MAX_READ_SEGMENTS:,} or "
+            f"{size(promise.MAX_READ_BYTES)}.",
+        ),
+        (
             "Stalled transfer",
             f"Aborted after {duration(rclone_process.STALL_TIMEOUT)} without data",
         ),
@@ -224,9 +244,9 @@ def backups() -> Rows:
         ),
         (
             "Archiver lag",
-            f"If the archiver falls {start.MAX_LAG_REVISIONS:,} revisions or "
-            f"{duration(poller._MAX_LAG)} behind etcd, it skips those changes and requests a "
-            "backup.",
+            f"If the archiver falls {start.MAX_LAG_REVISIONS:,} revisions, "
+            f"{size(blocking.SMALL_DATABASE)} of changes or {duration(poller._MAX_LAG)} behind "
+            "etcd, it skips those changes and requests a backup.",
         ),
     ]
 
