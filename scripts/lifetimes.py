@@ -79,10 +79,10 @@ ROWS = (
         f"Renewed. The first and the last {signing._MAX_KEYS} keys still verify.",
     ),
     (
-        "A standby's export",
+        "The export",
         "Does not expire",
-        "Renewed through the remote. After `rotate-ca domain=client`, the standby "
-        "[asks for a new one](../how-to/standby.md#keep-the-export-current).",
+        "Renewed through the remote. After a new passphrase, remote, key or client CA, the "
+        "status [asks for a new one](../how-to/backups.md#5-save-the-export).",
     ),
     (
         "Backups",

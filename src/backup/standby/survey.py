@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import functools
 import itertools
 from typing import TYPE_CHECKING
 
 import msgspec
 
 from backup.catalog import manifest
+from backup.catalog.write_access import Claimant
+from backup.continuity.assessment import Stored, assess
 from backup.pitr import auth_history, choice
 from backup.pitr.recovery_points import RebuildPlan, RecoveryPoints
 from cluster.modes import promotion
@@ -22,7 +25,7 @@ if TYPE_CHECKING:
     from cluster.model.role_record import Order, Promotion
 
 
-class PrimarySurvey(msgspec.Struct, frozen=True):
+class PrimarySurvey(msgspec.Struct, frozen=True, dict=True):
     """One reading of the primary's folder.
 
     Attributes:
@@ -50,12 +53,16 @@ class PrimarySurvey(msgspec.Struct, frozen=True):
         """The Unix time of the primary's last write to the remote, by its own clock."""
         return max((self.listing.last_written, *(each.ended for each in self.segments)))
 
+    @functools.cached_property
+    def _points(self) -> RecoveryPoints:
+        return assess(Stored("", self.listing, self.segments), Claimant()).points
+
     def newest_backup(
         self, cluster_id: int | None = None, passed: Collection[str] = ()
     ) -> Manifest | None:
         """Return the primary's newest signed and sound backup, other than those in `passed`."""
         wanted = choice.Newest(cluster_id, signed=True, replay=False)
-        plan = choice.find(RecoveryPoints(self.listing), wanted, passed)
+        plan = choice.find(self._points, wanted, passed)
         return plan.base if plan else None
 
     def wanted_backup(

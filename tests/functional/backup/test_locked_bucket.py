@@ -1,6 +1,8 @@
 """The guide to a locked bucket works on a real MinIO, after a stolen key has destroyed it all."""
 
 import datetime
+import os
+import re
 
 import archive_site
 import backup_parts as parts
@@ -43,8 +45,9 @@ def follow(remote: rclone.Remote, keys, workdir) -> int:
 
 @pytest.mark.parametrize("passphrase", ["off", "a long pass phrase"])
 def test_archive_is_restored_from_before_an_attack(store, authority, tmp_path, passphrase):
-    def connect() -> rclone.Remote:
-        made = settings.from_config("store:my-bucket/etcd", config.read_text())
+    def connect(name: str = "rclone.conf") -> rclone.Remote:
+        text, ca = (store.folder / name).read_text(), store.authority.pem.read_text()
+        made = settings.from_config("store:my-bucket/etcd", text, ca=ca)
         return parts.with_passphrase(rclone.Remote(made), passphrase)
 
     def restore(remote: rclone.Remote, name: str) -> int:
@@ -56,12 +59,16 @@ def test_archive_is_restored_from_before_an_attack(store, authority, tmp_path, p
             fetch.fetch(detail, tmp_path / name, remote, keys=site.keys).path
         ).revision
 
-    lock, add_key, _, read_past, resume = minio.read_blocks("how-to/protect-backups.md", "bash")
-    (store.folder / "policy.json").write_text(minio.read_blocks("how-to/backups.md", "json")[0])
-    store.run(lock + add_key, key_id="unit", key_secret="secret-of-the-unit")
+    lock, _, search, recover, _, put_back = (
+        block.replace("production", archive_site.FOLDER)
+        for block in minio.read_blocks("how-to/protect-backups.md", "bash")
+    )
+    store.run(lock)
     config = store.folder / "rclone.conf"
-    config.write_text(store.rclone_config("unit", "secret-of-the-unit"))
+    config.write_text(store.create_key("unit"))
     assert connect().check() == ""
+    (tmp_path / "large").write_bytes(os.urandom(33 << 20))  # This takes a multipart upload.
+    connect().child(archive_site.FOLDER).put(tmp_path / "large", "large")
     site = archive_site.Site(tmp_path, authority, connect())
     try:
         site.start_archiver(site.back_up(verified=True))
@@ -73,14 +80,19 @@ def test_archive_is_restored_from_before_an_attack(store, authority, tmp_path, p
     store.attack(config.read_text())
     assert connect().list() == ()
 
-    store.run(read_past, before=before)
-    assert restore(connect(), "past") == revision
-    assert follow(connect(), site.keys, tmp_path / "standby") == revision
+    counts = re.findall(r"\d+ (\S+Z) (DEL|PUT)", store.run(search, TZ="Asia/Tokyo"))
+    assert {kind for _, kind in counts} == {"DEL", "PUT"}
+    minutes = (datetime.datetime.fromisoformat(minute) for minute, _ in counts)
+    assert abs(min(minutes) - datetime.datetime.fromisoformat(before)).total_seconds() < 180
+
+    store.run(recover.splitlines()[0], before=before)
+    assert restore(connect("past.conf"), "past") == revision
+    assert follow(connect("past.conf"), site.keys, tmp_path / "standby") == revision
     with pytest.raises(RemoteError, match="sets version_at") as caught:
-        connect().check()
+        connect("past.conf").check()
     assert not caught.value.transient
 
-    put_back = resume.partition("juju ")[0].replace("production", archive_site.FOLDER)
-    store.run(put_back, before=before)
+    store.run(put_back * 2, before=before)
     assert restore(connect(), "present") == revision
+    assert connect().child(archive_site.FOLDER).find("large").size == 33 << 20
     assert connect().check() == ""

@@ -64,6 +64,11 @@ class Shell:
         assert done.returncode == 0 or not check, f"{commands}\n{done.stdout}"
         return done.stdout
 
+    def run_again(self, commands: str) -> None:
+        """Run each line of a block, even if an earlier one fails, as a terminal does."""
+        for line in commands.splitlines():
+            self.run(f"set +e; {line}", check=False)
+
     def provide(self, name: str, charm: pathlib.Path) -> None:
         """Make `juju deploy NAME` use a local charm, because minijuju has no Charmhub."""
         wrapper = self.home / "bin" / "juju"
@@ -94,14 +99,19 @@ def find_preview(action: str) -> str:
     return command
 
 
-def follow(page: str, shell: Shell, cluster: Cluster, section: str = "") -> None:
-    """Run the blocks of a page, or only those between the heading `section` and the next."""
+def read_blocks(page: str, section: str = "") -> list[tuple[str, str, str]]:
+    """Return the directive, its argument and the commands of each block. See `follow`."""
     text = (DOCS / page).read_text()
     if section:
         text = text.partition(f"# {section}\n")[2].partition("\n##")[0]
     blocks = BLOCK.findall(text)
     assert blocks
-    for directive, argument, commands in blocks:
+    return blocks
+
+
+def follow(page: str, shell: Shell, cluster: Cluster, section: str = "") -> None:
+    """Run the blocks of a page, or only those between the heading `section` and the next."""
+    for directive, argument, commands in read_blocks(page, section):
         match directive:
             case "":
                 shell.run(commands)

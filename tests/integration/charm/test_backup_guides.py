@@ -68,6 +68,5 @@ def test_total_loss_guide_restores_archived_write(cluster: Cluster, shell: Shell
     cluster.lose_every_machine()
     cluster.says(min(cluster.units()), "No unit has the cluster's data", 400)
     shell.repeat(find_preview("restore time=latest"), r"with\s+every\s+write\s+up\s+to")
-    for section in ("3. Do a dry run", "4. Restore"):
-        follow("how-to/recover-total-loss.md", shell, cluster, section)
+    follow("how-to/recover-total-loss.md", shell, cluster, "Restore")
     assert cluster.wait_healthy(3, timeout=420).get("/app/config") == "second"

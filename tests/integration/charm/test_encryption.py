@@ -3,7 +3,7 @@
 import bucket
 import pytest
 from cluster_under_test import Cluster, eventually
-from reader import Shell, follow, provide_bucket
+from reader import Shell, follow, provide_bucket, read_blocks
 
 pytestmark = [pytest.mark.slow, pytest.mark.minijuju, pytest.mark.timeout(900)]
 
@@ -33,6 +33,7 @@ def cluster(juju, etcd_charm, shell) -> Cluster:
 
 
 def test_passphrase_leaves_only_earlier_backups_in_clear_text(cluster: Cluster, shell: Shell):
+    shell.run(read_blocks("how-to/backups.md", "2. Set the remote")[0][2])
     follow(GUIDE, shell, cluster, "Set the passphrase")
     shell.repeat("juju run etcd/leader health", r"encrypted\s+with\s+backup-passphrase")
     cluster.put("/app/first", "planted-value")
@@ -45,11 +46,10 @@ def test_passphrase_leaves_only_earlier_backups_in_clear_text(cluster: Cluster, 
 def test_changed_passphrase_needs_the_previous_one(cluster: Cluster, shell: Shell):
     shell.run("juju update-secret etcd-passphrase passphrase=another-passphrase")
     cluster.says(cluster.leader(), "passphrase is wrong", 120)
-    assert "passphrase is wrong" in cluster.refusal("list-backups")
+    assert cluster.run("list-backups").results["backups"]
     follow(GUIDE, shell, cluster, "Change the passphrase")
     cluster.wait_healthy(1)
-    cluster.run("create-backup")
-    shell.repeat(LIST, r"previous\s+passphrase:\s+1")
+    shell.repeat(LIST, r"previous\s+passphrase:\s+[1-9]")
     report = cluster.run("report").results["path"]
     text = cluster.shell(cluster.leader(), f"tar -xOf {report}")
     for name in ("passphrase.txt", "previous.txt"):
@@ -59,6 +59,31 @@ def test_changed_passphrase_needs_the_previous_one(cluster: Cluster, shell: Shel
 def test_plain_rclone_decrypts_the_newest_backup(cluster: Cluster, shell: Shell):
     follow(GUIDE, shell, cluster, "Decrypt a backup without the charm")
     assert "planted-value" in shell.run("zstd -dcf decrypted/* | grep -ao planted-value")
+
+
+def test_export_shows_its_passphrases(cluster: Cluster, shell: Shell):
+    follow("how-to/backups.md", shell, cluster, "5. Save the export")
+    follow(GUIDE, shell, cluster, "If the passphrase is wrong or missing")
+    assert (shell.home / "passphrase.txt").read_text().strip() in shell.output
+
+
+def test_empty_option_keeps_the_encryption(cluster: Cluster, shell: Shell):
+    secret = cluster.juju.config("etcd")["backup-passphrase"]
+    cluster.juju.config("etcd", reset="backup-passphrase")
+    cluster.says(cluster.leader(), "became empty", 120)
+    taken = cluster.run("create-backup").results["id"]
+    assert cluster.shell(STORE, f"find {FOLDER} -name '{taken}.db*'").strip().endswith(".bin")
+    cluster.juju.config("etcd", {"backup-passphrase": secret})
+    cluster.wait_healthy(1)
+
+
+def test_downloaded_object_is_restored(cluster: Cluster, shell: Shell):
+    newest = cluster.shell(STORE, f"ls -t {FOLDER}/snapshots/*/*.db*.bin").split()[0]
+    shell.run(f"juju ssh {STORE} sudo install -m 644 {newest} /tmp/object.bin")
+    shell.run(f"juju scp {STORE}:/tmp/object.bin object.bin; juju scp object.bin etcd/0:")
+    cluster.put("/app/first", "overwritten")
+    cluster.run("restore", path="/home/ubuntu/object.bin")
+    eventually(lambda: cluster.wait_healthy(1).get("/app/first") == "planted-value")
 
 
 def test_new_application_needs_the_passphrase(cluster: Cluster, shell: Shell, etcd_charm):

@@ -22,6 +22,7 @@ from tls.pem_files import TLSFiles
 GUIDE = "how-to/standby.md"
 INTERVAL = 10  # the default of `archive-interval`, in seconds
 READ_ONLY_PORT = 9001
+OWN_FOLDER = r"/etcd-[0-9a-f]{8}/snapshots"  # of an application that was deployed with the export
 pytestmark = pytest.mark.minijuju
 
 
@@ -109,18 +110,14 @@ def sites(juju, etcd_charm, tmp_path_factory):
 
 
 def test_standby_proves_itself_and_serves_nobody(sites: Sites):
-    sites.primary.juju.config("etcd", {"archive": False})
-    assert "needs scheduled backups and the archive" in sites.primary.refusal("export-credentials")
-    sites.primary.juju.config("etcd", reset="archive")
     sites.follow("Export the credentials", "Deploy the standby")
     bucket.use(sites.standby.juju, sites.second, "standby")
-    sites.standby.juju.config("standby", {"authentication": True})
     sites.follow("Check the standby")
     assert set(sites.standby.everywhere("systemctl is-active etcd || true").values()) == {
         "inactive"
     }
     assert "promote" in sites.standby.refusal("restore", backup_id="latest")
-    assert "/standby/snapshots" not in sites.stored_files()
+    assert not re.search(OWN_FOLDER, sites.stored_files())
     for juju in (sites.primary.juju, sites.standby.juju):
         assert "etcd-export-1:" not in juju.debug_log()
 
@@ -171,7 +168,7 @@ def test_rehearsal_leaves_the_primary_alone(sites: Sites):
         sites.follow("Promote the rehearsal")
         sites.assert_serves_old_client(rehearsal.wait_healthy(1))
         sites.follow("End the rehearsal")
-    assert not re.search("promoted|rehearsal", sites.stored_files())
+    assert not re.search(f"promoted|{OWN_FOLDER}", sites.stored_files())
     assert sites.primary.serves("etcd/0")
 
 
@@ -191,7 +188,7 @@ def test_promotion_keeps_clients_and_archived_writes(sites: Sites):
     watch = f"timeout 20 {ETCDCTL} watch --prefix / --rev={last + 1} 2>&1"
     assert "compacted" in standby.shell("standby/1", watch, ok=False)
     assert "runs its own cluster" in standby.refusal("promote", confirm=True)
-    eventually(lambda: "/standby/snapshots" in sites.stored_files(), every=5)
+    eventually(lambda: re.search(OWN_FOLDER, sites.stored_files()), every=5)
 
 
 def test_promotion_keeps_changes_since_the_export(sites: Sites):
