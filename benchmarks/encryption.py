@@ -25,16 +25,18 @@ def measure(shared: SharedCluster) -> Iterator[Figure]:
     """
     juju, app = shared.cluster.juju, shared.cluster.app
     secret = juju.add_secret(f"passphrase-{shared.size}", {"passphrase": secrets.token_hex(16)})
-    juju.grant_secret(secret, app)
+    off = juju.add_secret(f"off-{shared.size}", {"passphrase": "off"})
+    for each in (secret, off):
+        juju.grant_secret(each, app)
     clear: list[tuple[float, float]] = []
     encrypted: list[tuple[float, float]] = []
     for number in range(_ROUNDS):
         folder = f"{shared.size}-{number}"
-        juju.config(app, {"cluster-name": f"clear-{folder}"}, reset=[_OPTION])
+        juju.config(app, {"cluster-name": f"clear-{folder}", _OPTION: str(off)})
         clear.append(_time_backup_and_restore(shared))
         juju.config(app, {"cluster-name": f"encrypted-{folder}", _OPTION: str(secret)})
         encrypted.append(_time_backup_and_restore(shared))
-    juju.config(app, reset=["cluster-name", _OPTION])
+    juju.config(app, {_OPTION: str(off)}, reset="cluster-name")
     shared.await_healthy()
     for column, name in enumerate(("Encrypted `create-backup`", "Encrypted restore from S3")):
         seconds = statistics.median(each[column] for each in encrypted)

@@ -71,7 +71,7 @@ def test_empty_option_keeps_the_encryption(cluster: Cluster, shell: Shell):
     secret = cluster.juju.config("etcd")["backup-passphrase"]
     cluster.juju.config("etcd", reset="backup-passphrase")
     cluster.says(cluster.leader(), "became empty", 120)
-    taken = cluster.run("create-backup").results["id"]
+    taken = cluster.run("create-backup").results["backup"]["id"]
     assert cluster.shell(STORE, f"find {FOLDER} -name '{taken}.db*'").strip().endswith(".bin")
     cluster.juju.config("etcd", {"backup-passphrase": secret})
     cluster.wait_healthy(1)
