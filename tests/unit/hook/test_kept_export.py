@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import pathlib
+import random
 import types
 
+import ops
 import pytest
 import yaml
 
@@ -13,9 +15,12 @@ from backup.remote import selection, settings
 from backup.remote.selection import Choice, RemoteState
 from backup.standby import updates
 from cluster.model.generation import Generation, Source
+from commands.roles import export_credentials
 from hook.backups import remotes
+from hook.backups.manager import Backups
 from hook.backups.remotes import Remotes
 from hook.context import inheritance, resolution
+from hook.reconcile import fast_path
 from hook.standby import export as exports
 from hook.standby import inheriting, kept_export, publishing
 from hook.standby.export import Export
@@ -205,3 +210,56 @@ def test_only_off_stops_encrypting(tmp_path):
     assert site.configure(remote | {"backup-passphrase": ""}).first.state is RemoteState.INVALID
     site.configure(remote | {"backup-passphrase": {"passphrase": "off"}})
     assert not site.configure(remote).first.settings.is_encrypted
+
+
+@pytest.fixture
+def run_action(primary, monkeypatch):
+    """Return a function that runs `export-credentials`, and returns its results."""
+    monkeypatch.setattr(fast_path, "reconcile_soon", lambda _: None)
+
+    def run(juju: str = "3.6.14") -> dict:
+        backups = Backups(primary.node, primary.first, standby_app.FOLDER, primary.second)
+        info = types.SimpleNamespace(id="secret:abc")
+        model = types.SimpleNamespace(
+            juju_version=ops.JujuVersion(juju),
+            get_secret=lambda **_: types.SimpleNamespace(get_info=lambda: info),
+        )
+        charm = types.SimpleNamespace(model=model, build_backups=lambda _: backups)
+        host = types.SimpleNamespace(require_leader=lambda: None, node=primary.node, charm=charm)
+        return export_credentials._export_credentials(host)
+
+    return run
+
+
+def test_secret_of_an_earlier_release_gains_no_remotes(primary, run_action):
+    primary.secrets[exports.OLD_SECRET] = {"export": primary.export().to_text()}
+    primary.issue("shop")
+    assert PASSPHRASE not in repr(run_action())
+    labels = exports.OLD_SECRET, exports.SECRET
+    old, new = (Export.from_text(primary.secrets[each]["export"]) for each in labels)
+    assert (old.remotes, new.remotes) == (None, primary.remotes) and "shop" in old.issued
+
+
+@pytest.mark.parametrize(("juju", "count"), [("3.6.8", 0), ("3.6.9", 2)])
+def test_large_remotes_need_a_later_juju(primary, run_action, juju, count):
+    token = f"token = {random.Random(1).randbytes(6000).hex()}\n"
+    primary.configure(
+        PRODUCTION | {"rclone-config": {"rclone-conf": STORE.format("a") + FAR + token}}
+    )
+    assert ("warning" in run_action(juju)) == (not count)
+    found = Export.from_text(primary.secrets[exports.SECRET]["export"]).remotes
+    assert len(found.settings) == count and found.passphrases.current
+
+
+def test_stored_records_stay_readable(primary):
+    stored = (
+        '{"settings":[{"config":"","path":"/srv","extra_ca":"CA"}],'
+        '"passphrases":{"current":"0123abcd","texts":[["0123abcd","text"]]}}'
+    )
+    primary.secrets[remotes.INHERITED] = {"remotes": stored}
+    primary.peers.set_state(remotes.INHERITED, "fingerprint")
+    found = remotes.read_inherited(primary.peers)
+    assert (found.settings[0].extra_ca, found.passphrases.keys) == ("CA", ["0123abcd"])
+    contents = '{"passphrases":[],"places":"a","access":"b","ca_keys":[]}'
+    primary.peers.set_state(kept_export.CONTENTS_KEY, contents)
+    assert "lacks" in primary.advice()
