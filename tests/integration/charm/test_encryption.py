@@ -49,6 +49,8 @@ def test_changed_passphrase_needs_the_previous_one(cluster: Cluster, shell: Shel
     assert cluster.run("list-backups").results["backups"]
     follow(GUIDE, shell, cluster, "Change the passphrase")
     cluster.wait_healthy(1)
+    folders = f"find {FOLDER}/snapshots -name '*.db*.bin' -printf '%h\\n' | sort -u"
+    eventually(lambda: len(cluster.shell(STORE, folders).split()) == 2, 120, every=3)
     shell.repeat(LIST, r"previous\s+passphrase:\s+[1-9]")
     report = cluster.run("report").results["path"]
     text = cluster.shell(cluster.leader(), f"tar -xOf {report}")
