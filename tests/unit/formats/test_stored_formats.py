@@ -388,7 +388,7 @@ def read_peers(charm: ops.CharmBase) -> dict[str, Any]:
         "db_credentials": peers.secret(db_clients.CREDENTIALS),
         "old_cas": peers.old_cas(),
         "scrapers": peers.scrapers(),
-        "export": peers.secret(export.SECRET),
+        "export": peers.secret(export.OLD_SECRET),
         "role": peers.role_record(),
         "inherited_ca": peers.secret(old_ca._INHERITED),
     }
@@ -435,7 +435,7 @@ def write_peers(charm: ops.CharmBase, read: dict[str, Any]) -> None:
         peers.set_extra(key, value)
     if not read["export"]:
         return  # The samples of d4dee071 have nothing else.
-    peers.set_secret(export.SECRET, read["export"])
+    peers.set_secret(export.OLD_SECRET, read["export"])
     peers.set_old_cas(*read["old_cas"])
     peers.set_scrapers(read["scrapers"])
     peers.set_unconfirmed_clients(read["overlap"].unconfirmed)
