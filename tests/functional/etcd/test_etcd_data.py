@@ -211,7 +211,7 @@ def test_verify_error_describes_the_damage(one):
     bad.write_bytes(b"not a snapshot" * 4000)
     with pytest.raises(errors.ForeignFileError, match="not an etcd snapshot"):
         snapshot.verify(bad)
-    road = r"taken from etcd 3\.\d.*but etcd 3\.3\.0 .* attach etcd 3\.4\.38"
+    road = r"taken from etcd 3\.\d.*but etcd 3\.3\.0 .* `upgrade`"
     with pytest.raises(errors.SnapshotError, match=road):
         snapshot.verify(good, (3, 3, 0))
 

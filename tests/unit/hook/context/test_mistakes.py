@@ -226,7 +226,7 @@ def change_secret(option: str, field: str, text: str) -> dict:
 
 REMOTE_MISTAKES = [
     *(({name: value}, SECRETS) for name, value in MISTAKES if name in settings.REMOTE.names),
-    ({"backup-remote": "stroe:new"}, SECRETS),
+    ({"backup-remote": "missing:new"}, SECRETS),
     *(({}, SECRETS | {option: {}}) for option in SECRETS),
     *(({}, SECRETS | {option: {"typo": "hunter2"}}) for option in SECRETS),
     *(
