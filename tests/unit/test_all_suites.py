@@ -274,4 +274,9 @@ def test_incomplete_journal_line_loses_no_other(tmp_path: pathlib.Path):
 
 
 def test_every_suite_is_a_row():
-    assert set(suite.SUITES) - set(all_suites.TARGETS) == {"core", "coverage", "quick"}
+    assert set(suite.SUITES) - set(all_suites.TARGETS) == {
+        "charm-python",
+        "core",
+        "coverage",
+        "quick",
+    }

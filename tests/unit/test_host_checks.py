@@ -53,15 +53,18 @@ def make(folder: pathlib.Path, host: dict[str, str], *arguments: str) -> tuple[i
 @pytest.mark.parametrize("complete", ["", "1"])
 def test_make_test_runs_everything_where_machines_start(complete, tmp_path):
     code, output, calls = make(tmp_path, {}, "test", f"COMPLETE={complete}")
-    suites = {f"root: make {name}" for name in ("lint", "unit", "functional", "core")}
-    assert (code, calls) == (0, {"root: setup tests", *suites})
+    suites = {
+        f"root: make {name}" for name in ("lint", "unit", "charm-python", "functional", "core")
+    }
+    assert (code, calls) == (0, {"root: setup tests", "root: setup charm-python", *suites})
     assert "Left out" not in output
 
 
 @pytest.mark.parametrize("reason", WITHOUT_MACHINES)
 def test_make_test_runs_the_rest_without_root(reason, tmp_path):
     code, output, calls = make(tmp_path, WITHOUT_MACHINES[reason], "test")
-    assert (code, calls) == (0, {"setup tests", "make lint", "make unit", "make functional"})
+    checks = {"make lint", "make unit", "make charm-python", "make functional"}
+    assert (code, calls) == (0, {"setup tests", "setup charm-python", *checks})
     assert reason in output.partition("Left out: the core tests")[2]
 
 

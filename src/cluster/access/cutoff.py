@@ -21,7 +21,7 @@ MAX_CUTOFFS = 20
 """How many cutoffs the leader lists."""
 
 
-class Connection(NamedTuple):
+class ClientConnection(NamedTuple):
     """A connection to the client port: the client's address, and the inode of etcd's socket."""
 
     host: str
@@ -50,7 +50,7 @@ class Trace(msgspec.Struct, frozen=True):
     """
 
     hosts: tuple[str, ...] | None = ()
-    older: tuple[Connection, ...] = ()
+    older: tuple[ClientConnection, ...] = ()
     complete: bool = False
 
     def with_unit(self, addresses: frozenset[str]) -> Trace:
@@ -69,8 +69,8 @@ def list_after(cutoffs: Sequence[Cutoff], last: str) -> Sequence[Cutoff]:
 
 
 def find_suspects(
-    connections: Iterable[Connection], trace: Trace, machines: Iterable[frozenset[str]]
-) -> set[Connection]:
+    connections: Iterable[ClientConnection], trace: Trace, machines: Iterable[frozenset[str]]
+) -> set[ClientConnection]:
     """Return the connections that may be those of the client that `trace` describes.
 
     `machines` has the addresses of each member, and of each unit of the other applications.

@@ -42,7 +42,7 @@ def _export_credentials(host: ActionHost) -> dict[str, Any]:
     node.peers.set_secret(exports.SECRET, {"export": export.to_text()})
     if node.peers.secret(exports.OLD_SECRET):
         node.peers.set_secret(exports.OLD_SECRET, {"export": current.bounded().to_text()})
-    kept_export.record(node.peers, kept_export.Contents.from_export(current, remotes))
+    kept_export.record(node.peers, kept_export.ExportContents.from_export(current, remotes))
     fast_path.reconcile_soon(node)
 
     secret = model.get_secret(label=exports.SECRET).get_info().id

@@ -6,7 +6,7 @@ import time
 
 import msgspec
 
-from cluster.access.cutoff import Connection
+from cluster.access.cutoff import ClientConnection
 from etcd.server import config as etcd_config
 from machine import files, procfs, state_file
 from machine.state_file import StateFile
@@ -21,10 +21,10 @@ class Suspects(msgspec.Struct, frozen=True):
     """
 
     cutoff: str = ""
-    connections: tuple[Connection, ...] = ()
+    connections: tuple[ClientConnection, ...] = ()
     due: float = 0.0
 
-    def list_open(self) -> set[Connection]:
+    def list_open(self) -> set[ClientConnection]:
         """Return the suspects that are still open."""
         return list_open().intersection(self.connections) if self.connections else set()
 
@@ -40,10 +40,10 @@ SUSPECTS = StateFile(
 )
 
 
-def list_open() -> set[Connection]:
+def list_open() -> set[ClientConnection]:
     """Return the connections that etcd has accepted on its client port."""
     port = etcd_config.client_port()
-    return {Connection(*each) for each in procfs.accepted_sockets(port)} if port else set()
+    return {ClientConnection(*each) for each in procfs.accepted_sockets(port)} if port else set()
 
 
 def has_overdue_suspect() -> bool:

@@ -19,7 +19,7 @@ import ops
 from msgspec import structs
 
 from cluster.access import cutoff
-from cluster.access.cutoff import Connection, Cutoff, Trace
+from cluster.access.cutoff import ClientConnection, Cutoff, Trace
 from cluster.analysis import wording
 from cluster.model.advisory import Advisory, Topic
 from etcd.admin import drain
@@ -137,13 +137,13 @@ def _read_finished(peers: Peers, unit: str) -> str:
 
 def _find_suspects(
     node: Node, cutoffs: Sequence[Cutoff], endpoints: Sequence[db.ClientEndpoint]
-) -> set[Connection]:
+) -> set[ClientConnection]:
     if not (found := connections.list_open()):
         return found
     traces = TRACES.read()
     related = {key: units for each in endpoints for key, units in each.client_addresses().items()}
     members = _list_member_addresses(node)
-    suspects: set[Connection] = set()
+    suspects: set[ClientConnection] = set()
     for each in cutoffs:
         others = [unit for key, units in related.items() if key != each.relation for unit in units]
         known = _complete_trace(each.relation, traces, related)

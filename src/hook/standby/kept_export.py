@@ -1,6 +1,6 @@
 """Knows whether the export that the operator keeps would still bring this cluster back.
 
-`export-credentials` records a `Contents` in the application's state. The leader compares that with
+`export-credentials` stores an `ExportContents` in the peer relation. The leader compares it with
 the present in each hook, and publishes the difference for every unit's advisory.
 """
 
@@ -27,7 +27,7 @@ CONTENTS_KEY = "exported"
 LACKING_KEY = "export-lacks"
 
 
-class Contents(msgspec.Struct, frozen=True):
+class ExportContents(msgspec.Struct, frozen=True):
     """What an export holds, in a form that reveals nothing. This is a stored record.
 
     Attributes:
@@ -43,7 +43,7 @@ class Contents(msgspec.Struct, frozen=True):
     ca_keys: tuple[str, ...]
 
     @classmethod
-    def from_export(cls, export: Export, remotes: Remotes) -> Contents:
+    def from_export(cls, export: Export, remotes: Remotes) -> ExportContents:
         """Return the contents of an export with these remotes."""
         places = (export.folder, *(each.path for each in remotes.settings))
         access = sorted({(s.config, s.environment, s.ca, s.extra_ca) for s in remotes.settings})
@@ -54,7 +54,7 @@ class Contents(msgspec.Struct, frozen=True):
             tuple(export.ca_keys),
         )
 
-    def list_lacking(self, now: Contents) -> list[str]:
+    def list_lacking(self, now: ExportContents) -> list[str]:
         """Return the names of what has changed, so that this export would not do."""
         changes = {
             "passphrase": not set(now.passphrases) <= set(self.passphrases),
@@ -65,16 +65,16 @@ class Contents(msgspec.Struct, frozen=True):
         return [name for name, has_changed in changes.items() if has_changed]
 
 
-def record(peers: Peers, contents: Contents) -> None:
+def record(peers: Peers, contents: ExportContents) -> None:
     """On the leader, record the contents of a new export."""
     peers.set_state(CONTENTS_KEY, msgspec.json.encode(contents).decode())
     peers.set_state(LACKING_KEY, "")
 
 
-def compare(peers: Peers, now: Contents) -> None:
+def compare(peers: Peers, now: ExportContents) -> None:
     """On the leader, publish what the last export lacks."""
     with contextlib.suppress(msgspec.DecodeError):  # No export has the remotes yet.
-        kept = msgspec.json.decode(peers.state().get(CONTENTS_KEY, ""), type=Contents)
+        kept = msgspec.json.decode(peers.state().get(CONTENTS_KEY, ""), type=ExportContents)
         lacking = kept.list_lacking(now)
         peers.set_state(LACKING_KEY, wording.join_names(lacking) if lacking else "")
 

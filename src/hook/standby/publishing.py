@@ -57,7 +57,7 @@ def write_update(
     if not current.keys:
         return  # Juju cannot find their secret now.
     if remotes:
-        kept_export.compare(node.peers, kept_export.Contents.from_export(current, remotes))
+        kept_export.compare(node.peers, kept_export.ExportContents.from_export(current, remotes))
     written = updates.parse(keeper_files.SECRETS.read().standby_update, current.keys)
     if not written or (written.sequence, written.export) != (
         current.sequence,

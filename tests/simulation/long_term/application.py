@@ -169,7 +169,8 @@ class Application:
             clients = run.serve_clients(charm, node, certs, steady=not planned.steps)
             keys = node.peers.ensure_backup_keys(keeper_files.SECRETS.read().keys)
             keeper_files.update(keeper_files.SECRETS, keys=keys)
-            status = run.report_status(node, planned, certs.status, clients, clients.problem)
+            problems = [clients.problem] if clients.problem else []
+            status = run.report_status(node, planned, certs.status, clients, problems)
             member.status = status.render(member.unit)
             member.advisories = [each.message for each in status.advisories]
 

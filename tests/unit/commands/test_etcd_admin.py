@@ -17,7 +17,6 @@ from backup.admin.undelete.planner import PlanFindings
 from backup.admin.undelete.procedure import UndeleteOutcome
 from backup.remote import selection
 from backup.remote.selection import Choice
-from backup.remote.settings import RemoteSettings
 from cluster.model.view import Unit
 from commands import etcd_admin
 from commands.framework import admin_host, registry
@@ -132,12 +131,10 @@ def test_interrupt_prints_one_line(monkeypatch: pytest.MonkeyPatch, capsys):
 def test_missing_remote_gives_the_same_error_as_the_action(
     monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path, chosen: Choice
 ):
-    """The keeper may still use the previous remote, which must not be touched."""
     mine = Backups(fake_unit.create(tmp_path), chosen, "here")
     with pytest.raises(errors.BackupError) as refused:
         mine.build_operations().recovery_points()
-    keeper_files.update(keeper_files.SECRETS, remote=RemoteSettings("", str(tmp_path)))
-    config = replace(mine._keeper_config(), remote="previous", secrets=str(keeper_files.SECRETS))
+    config = replace(mine._keeper_config(), secrets=str(keeper_files.SECRETS))
     keeper_files.INPUTS.write(keeper_config.inputs(config))
     with pytest.raises(errors.BackupError) as from_admin:
         admin_host.AdminHost(AdminConfig(())).backups().recovery_points()

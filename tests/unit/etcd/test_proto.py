@@ -79,6 +79,7 @@ def test_few_modules_use_field_numbers():
         "backup/admin/undelete/kubernetes.py",  # Its messages are not etcd's.
         "etcd/changelog/events.py",
         "etcd/client/bulk.py",
+        "etcd/offline/snapshot.py",  # It reads one field of a stored user.
         "etcd/storage/wal.py",
         "keeper/archiver/lease_tracker.py",  # It sends a request for every new lease.
     }

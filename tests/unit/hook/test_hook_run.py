@@ -157,7 +157,7 @@ def test_update_status_with_changes_disables_next_fast_path(leader, monkeypatch,
     monkeypatch.setattr(operator_clients, "record_issued", lambda _: None)
     unit = node(leader.peers, event=ops.UpdateStatusEvent(None))
     unit.state.update_me(started=changed)
-    keyring = types.SimpleNamespace(update_crl=lambda: None)
+    keyring = types.SimpleNamespace(update_crl=lambda: None, has_current_crl=lambda: True)
     certs = run.CertificateUpdate(keyring, CertificateStatus(True), unchanged=True, pins_version=0)
     assert run.serve_clients(leader, unit, certs, steady=True).busy is changed
 

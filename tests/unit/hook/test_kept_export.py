@@ -73,7 +73,9 @@ class Site(standby_app.Application):
 
     def save(self) -> Export:
         current = self.current()
-        kept_export.record(self.peers, kept_export.Contents.from_export(current, self.remotes))
+        kept_export.record(
+            self.peers, kept_export.ExportContents.from_export(current, self.remotes)
+        )
         return Export.from_text(replace(current, remotes=self.remotes).bounded().to_text())
 
     def advice(self) -> str:

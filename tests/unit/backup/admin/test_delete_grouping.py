@@ -67,7 +67,7 @@ def segment(ended, *changes):
     ]
 
 
-def test_archive_scan_ignores_locks_and_stops_soon_after_a_deletion():
+def test_archive_scan_counts_no_lock_and_stops_soon_after_a_deletion():
     segments = iter(
         [
             segment(9000, (10, b"job/4d", None), (11, b"session", None)),
@@ -79,6 +79,7 @@ def test_archive_scan_ignores_locks_and_stops_soon_after_a_deletion():
     )
     assert list(scans.iter_archived_deletes(segments, {77})) == [
         Deletes(11, 11, 0, example=b"session"),
+        Deletes(10, 10, 0, example=b"job/4d"),
         Deletes(7, 7, 2, last_write=6, example=b"a"),
     ]
     assert len(list(segments)) == 1

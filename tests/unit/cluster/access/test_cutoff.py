@@ -3,12 +3,12 @@
 import pytest
 
 from cluster.access import cutoff
-from cluster.access.cutoff import Connection, Cutoff, Trace
+from cluster.access.cutoff import ClientConnection, Cutoff, Trace
 
 MEMBER = frozenset(("10.0.0.1", "127.0.0.1"))
 NEIGHBOUR = frozenset(("10.0.0.2", "192.168.0.2"))  # a unit of another related application
 HOSTS = ("127.0.0.1", "10.0.0.1", "10.0.0.2", "10.0.0.3", "10.0.0.9")
-OPEN = [Connection(host, number) for number, host in enumerate(HOSTS)]
+OPEN = [ClientConnection(host, number) for number, host in enumerate(HOSTS)]
 ENDED = Trace(complete=True)
 
 
@@ -22,7 +22,7 @@ ENDED = Trace(complete=True)
         (ENDED.with_unit(frozenset()).with_unit(frozenset(["10.0.0.3"])), HOSTS),
         (Trace().with_unit(frozenset(["10.0.0.3"])), HOSTS),
         (Trace(older=tuple(OPEN[1:])), HOSTS[:1]),
-        (Trace(older=(Connection("127.0.0.1", 99),)), HOSTS),
+        (Trace(older=(ClientConnection("127.0.0.1", 99),)), HOSTS),
     ],
     ids=[
         "own machine",

@@ -6,8 +6,8 @@ import datetime
 import hashlib
 import os
 import pathlib
-import signal
-import time
+import subprocess
+import sys
 import types
 from typing import TYPE_CHECKING
 
@@ -327,19 +327,19 @@ def test_restore_replaces_unusable_attached_data(tmp_path):
 
 def test_cancelled_snapshot_leaves_nothing(tmp_path):
     """Juju cancels an action with SIGTERM."""
-    child = os.fork()
-    if not child:
-        try:
-            with (
-                files.open_directory(tmp_path) as there,
-                snapshot_command._private_dir(there) as own,
-            ):
-                pathlib.Path(files.descriptor_path(own), "etcd.db").write_bytes(b"pages")
-                os.kill(os.getpid(), signal.SIGTERM)
-                time.sleep(5)
-        finally:
-            os._exit(0)
-    os.waitpid(child, 0)
+    script = f"""
+import os, pathlib, signal, time
+from commands.backups import snapshot
+from machine import files
+with files.open_directory(pathlib.Path({str(tmp_path)!r})) as at, snapshot._private_dir(at) as own:
+    pathlib.Path(files.descriptor_path(own), "etcd.db").write_bytes(b"pages")
+    print("written", flush=True)
+    os.kill(os.getpid(), signal.SIGTERM)
+    time.sleep(5)
+"""
+    env = os.environ | {"PYTHONPATH": os.pathsep.join(sys.path)}
+    done = subprocess.run([sys.executable, "-c", script], env=env, capture_output=True, timeout=60)
+    assert done.stdout == b"written\n"
     assert list(tmp_path.iterdir()) == []
 
 
