@@ -162,21 +162,22 @@ for a promotion every 30 seconds, which alone is 0.26 million requests a month. 
 would delay the standby, or the end of the primary after a promotion.
 
 **Commands that only read** are measured by `make bench BENCH=questions`, on 60,000 segments and
-450 backups in clear text. These ratios of CPU time are from single runs on two busy cores:
+450 backups in clear text. These ratios of CPU time were measured on two busy cores:
 
 | Command | Baseline | Action | `etcd-admin` | Goal |
 | --- | --- | --- | --- | --- |
-| `health` | `rclone lsjson` | 1.5 | 1.4 | 2 |
-| `list-backups` | `rclone lsjson` | 1.4 | 1.4 | 2 |
-| `preview` | `rclone lsjson` | 1.5 | 1.5 | 2 |
-| Dry run of `restore` | `rclone lsjson` | 1.4 | 1.6 | 2 |
+| `health` | `rclone lsjson` | 1.3 | 1.5 | 2 |
+| `list-backups` | `rclone lsjson` | 1.4 | 1.2 | 2 |
+| `preview` | `rclone lsjson` | 1.3 | 1.3 | 2 |
+| Dry run of `restore` | `rclone lsjson` | 1.3 | 1.4 | 2 |
 | Preview of `undelete` from the archive | `rclone lsjson` | 2.0 | 2.3 | 4 |
-| `history` of a day with 300,000 changes | A day with 8,640 | 0.9 | 1.1 | 1.2 |
-| `diff-backup` of 50,000 keys in etcd | Two `etcdctl get` | **2.8** | **2.9** | 2 |
+| `history` of a day with 300,000 changes | A day with 8,640 | **1.4** | **1.4** | 1.2 |
+| `diff-backup` of 50,000 keys in etcd | Two `etcdctl get` | **3.0** | **3.4** | 2 |
 
-Half of the time of `diff-backup` is the start of Python and the charm's imports, which alone take
-longer than the baseline. The rest is the reading of both revisions in small pages, so that no
-request blocks the member.
+The two days of `history` are measured minutes apart, so the host's load can change their ratio.
+Another run gave 0.9 and 1.1. About half of the time of `diff-backup` is the start of Python and
+the charm's imports, which alone take longer than the baseline. The rest is the reading of both
+revisions in small pages, so that no request blocks the member.
 
 **Encryption** may add a fifth to a backup or a restore. With 64 MiB on two cores, `make bench
 BENCH=encryption` measured 1.19 times the clear-text time for `create-backup`, and 0.95 times for a
