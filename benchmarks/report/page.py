@@ -364,5 +364,8 @@ def _table(head: list[str], rows: list[list[str]]) -> str:
 
 
 def _wrap(text: str) -> str:
-    paragraphs = text.strip().split("\n\n")
-    return "\n\n".join(textwrap.fill(each, 100, break_on_hyphens=False) for each in paragraphs)
+    """Return the text with its paragraphs wrapped. Tables stay as they are."""
+    return "\n\n".join(
+        each if each.startswith("|") else textwrap.fill(each, 100, break_on_hyphens=False)
+        for each in text.strip().split("\n\n")
+    )
