@@ -293,8 +293,9 @@ def test_peer_downloads_a_shared_file(authority, tmp_path):
         elsewhere = served.url.replace("snapshot.db", "key.pem")
         believed = ssl.create_default_context(cafile=str(authority.pem))
         believed.load_cert_chain(other.cert, other.key)
-        with pytest.raises(urllib.error.HTTPError, match="404"):
+        with pytest.raises(urllib.error.HTTPError, match="404") as missing:
             urllib.request.urlopen(elsewhere, context=believed, timeout=10)
+        missing.value.close()
         stranger = signing.Authority(tmp_path, "stranger").issue("unit-9")
         with pytest.raises(RemoteError) as caught:
             peer_transfer.fetch(

@@ -108,6 +108,7 @@ class Leader:
         self.store = LocalStore(self.node.root.path)
         self.unit = types.SimpleNamespace(name="etcd/0", status=None)
         self.app = types.SimpleNamespace(name="etcd")
+        self.model = None  # No option names a secret.
 
     def build_node(self):
         return self.node
@@ -231,7 +232,10 @@ def test_list_works_on_a_unit_without_a_snapshot(leader):
 def test_latest_is_local_only_without_a_remote(leader, selector, remote):
     snapshot = leader.give("full")
     leader.use_remote(remote)
-    if remote in ("OFF", "WITH_LATER_BACKUP"):
+    if (selector, remote) == ("time", "OFF"):  # The running cluster has later writes.
+        with pytest.raises(errors.Error, match=f"running cluster .*backup-id={snapshot.id}"):
+            leader.run("restore", {selector: "latest"})
+    elif remote in ("OFF", "WITH_LATER_BACKUP"):
         chosen = leader.run("restore", {selector: "latest"})["backup-id"]
         assert (chosen == snapshot.id) == (remote == "OFF")
     else:
@@ -250,6 +254,10 @@ def test_cluster_is_emptied_only_on_request(leader, name, selector, serving):
     with pytest.raises(errors.Error, match=r"holds no keys.*allow-empty=true"):
         leader.run("restore", params)
     assert leader.peers.proposal() is None
+    if selector == "time":  # That never takes a running cluster back.
+        with pytest.raises(errors.Error, match="running cluster"):
+            leader.run("restore", {**params, "allow-empty": True})
+        return
     results = leader.run("restore", {**params, "allow-empty": True})
     assert "holds no keys" in results["message"] and leader.peers.proposal()
 
