@@ -82,7 +82,10 @@ class Unit:
         archive = None
         if self.lag and minute <= self.archives_until:
             status = replace(status, checked_at=now)
-            archive = ArchiverStatus(at=now, head=9, stored=7, waiting_since=now - self.lag)
+            since = now - self.lag
+            archive = ArchiverStatus(
+                at=now, head=9, stored=7, stored_until=since, waiting_since=since
+            )
         seen = metrics.EtcdMetrics(LEADS.format(1), 1, 0, {"NOSPACE": self.alarms})
         return {0: metrics.render(config, status, seen, now, reason=self.reason, archived=archive)}
 
