@@ -108,6 +108,7 @@ _NOT_QUICK = (
 )
 """The parts of tests/unit that `make quick` leaves to `make test`, because they take longest."""
 _TOOLS = (
+    "commands/test_pasted_commands.py",
     "relations/test_operator_clients.py",
     "test_action_handlers.py",
     "test_benchmark_*.py",

@@ -428,6 +428,7 @@ def test_removal_keeps_unlistable_data(
 
     monkeypatch.setattr(os, "scandir", stumbles)
     assert "its data is in" in removal.clean_up_machine(FIRST)
+    monkeypatch.setattr(os, "scandir", listed)
     (kept,) = (machine.at / "removed").glob("*/current/etcd/member/snap/db")
     assert kept.read_text() == "data"
 
