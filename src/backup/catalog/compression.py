@@ -45,6 +45,7 @@ def copy(path: pathlib.Path, target: pathlib.Path, limit: int) -> None:
             output.write(block)
             if output.tell() > limit:
                 raise OSError(errno.EFBIG, "the file is larger than expected", str(path))
+        output.flush()  # The progress is measured by the size of the file.
 
 
 class Compressor:
