@@ -124,7 +124,9 @@ class Site:
         """Run the action on the first member's unit, with the view of a healthy cluster."""
         unit, view = self.unit(self.running()[0]), route_views.cluster(self.release, V36)
         self.patch.setattr(actions.run, "observe", lambda *_: (unit, view, None))
-        host = types.SimpleNamespace(node=unit, charm=None, require_leader=lambda: None)
+        host = types.SimpleNamespace(
+            action="upgrade", node=unit, charm=None, require_leader=lambda: None
+        )
         return actions._change_release(host)
 
 
