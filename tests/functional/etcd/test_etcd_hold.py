@@ -5,6 +5,7 @@ import shutil
 import ssl
 import subprocess
 import time
+import urllib.error
 import urllib.request
 
 import pytest
@@ -62,6 +63,9 @@ class Held(Restored):
         try:
             with opener.open(f"{node.client_url}/v3/maintenance/status", b"{}", 3) as page:
                 return json.load(page)
+        except urllib.error.HTTPError as error:
+            error.close()  # It holds the response.
+            return None
         except OSError:
             return None
 
