@@ -132,7 +132,7 @@ def download(path: str, proxies: str = "") -> bytes:
                 return response.read()
         except (OSError, ValueError, http.client.HTTPException) as error:
             problem = str(error)
-            if separator == "," and not _is_not_found(error):
+            if not _is_not_found(error) and separator == ",":  # That call closes the response.
                 break
     raise BuildError(f"Cannot download {path}: {problem}. Check the version and GOPROXY.")
 
