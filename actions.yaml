@@ -904,7 +904,8 @@ delete-backup:
   x-help: |
     Delete a backup from both remotes, or a local snapshot of this unit. It acts at once. On a
     remote, it refuses the newest verified backup, a pinned one, and one that point-in-time restore
-    depends on.
+    depends on. The result unreachable lists the revisions that can no longer be restored, and
+    copy-stays says why a copy is left.
   params:
     backup-id:
       type: string
@@ -916,7 +917,7 @@ pin-backup:
   description: Protect a backup from deletion until you run unpin-backup.
   x-help: |
     Protect a backup from deletion until you run unpin-backup. It does not count towards the limits
-    of backup-retention. A local snapshot cannot be pinned.
+    of backup-retention. A local snapshot cannot be pinned. etcd-admin also records who pinned it.
   params:
     backup-id:
       type: string

@@ -160,7 +160,8 @@ options:
       hourly=24 keeps the newest from each of the last 24 hours that have one; daily=7, weekly=4,
       monthly=12 and yearly=3 work likewise. age=90d deletes older backups, and is refused if
       another rule reaches further back. "none" keeps every backup. The newest, the newest verified
-      and pinned backups are always kept.
+      and pinned backups are always kept. A value replaces all default rules. Days and ISO weeks
+      are in UTC.
   archive:
     type: boolean
     default: true
