@@ -108,8 +108,9 @@ ADVICE = sorted(set(find_advice()))
 def find_commands() -> Iterator[str]:
     """Yield each `juju` command that is in backticks, or at the start of a line of a page."""
     for page in PAGES:
-        text = page.read_text().replace("\\\n", "").replace(" && juju ", "\njuju ")
-        yield from re.findall(r"^ *\$? *(juju [a-z][^\n#]*)", text, re.MULTILINE)
+        text = page.read_text().replace("\\\n", "")
+        for line in re.findall(r"^ *\$? *(juju [a-z][^\n#]*)", text, re.MULTILINE):
+            yield from re.split(r" && (?=juju )", line)
         yield from re.findall(r"`(juju [a-z][^`]*)`", re.sub(r"\s+", " ", text))
     yield from (command for _, command in ADVICE if re.match("juju [a-z]", command))
 
