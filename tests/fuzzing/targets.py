@@ -32,7 +32,7 @@ from etcd.client import metrics as etcd_metrics
 from etcd.datadir import inspection
 from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import STAMP_FILE, Stamp
-from etcd.offline import integrity, snapshot
+from etcd.offline import compaction, integrity, snapshot
 from etcd.release import tarball
 from etcd.server import exit_reason, service
 from etcd.storage import bbolt, bbolt_writer, wal, wal_tail
@@ -324,6 +324,7 @@ def _write_database(raw: bytes, folder: pathlib.Path) -> None:
     path.write_bytes(raw)
     try:
         bbolt_writer.bump_revision(path, 1_000_000)
+        compaction.finish(path)
     finally:
         assert path.stat().st_blocks * 512 < 32 << 20
         path.unlink()

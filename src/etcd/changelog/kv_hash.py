@@ -12,17 +12,14 @@ put some again.
 
 from __future__ import annotations
 
-import array
-import contextlib
 import functools
 import itertools
 import pathlib
 import struct
-import tempfile
 from collections.abc import Iterator
 
 from etcd.changelog import events
-from etcd.storage import bbolt, wal
+from etcd.storage import bbolt, latest_rows, wal
 
 _ROW = struct.Struct("<8s?qII")
 """A summarized row: its revision, whether it is a deletion, its key's ID, its size and a CRC mask.
@@ -31,9 +28,6 @@ A CRC is linear. So extending any CRC with the row gives the same result as exte
 many zeros, and then applying a mask that depends only on the row.
 """
 _SUMMARIZED = bbolt.PAGE.pack(2**64 - 1, bbolt.LEAF, 0, 0)  # starts a page of summarized rows
-_GROUPS = 64  # The keys are divided into groups, and only one group is in memory at a time.
-_GROUP_BUFFER = 128 << 10  # bytes of a group that need no temporary file
-_BATCH = 1 << 16  # rows
 
 
 def summarize_page(page: bytes) -> bytes:
@@ -110,33 +104,8 @@ def _hash(tree: bbolt.Tree, end: bytes, uncompacted: bytes, latest: bytearray) -
 
 def _mark_latest_rows(tree: bbolt.Tree, end: bytes, folder: pathlib.Path) -> bytearray:
     """Return a byte for each row before `end`: 1 if it is the latest row of a live key, else 0."""
-    rows = _read_rows(tree, end)
-    count = 0
-    with contextlib.ExitStack() as stack:
-        groups = [
-            stack.enter_context(tempfile.SpooledTemporaryFile(_GROUP_BUFFER, dir=str(folder)))
-            for _ in range(_GROUPS)
-        ]
-        while True:
-            # A group has two numbers for each row: the key's ID, and the row's position or -1.
-            batches = [array.array("q") for _ in groups]
-            for _, deleted, key_id, _, _ in itertools.islice(rows, _BATCH):
-                batches[key_id % _GROUPS].extend((key_id, -1 if deleted else count))
-                count += 1
-            if not any(batches):
-                break
-            for group, batch in zip(groups, batches, strict=True):
-                group.write(batch)
-        marks = bytearray(count)
-        for group in groups:
-            group.seek(0)
-            latest: dict[int, int] = {}
-            while numbers := array.array("q", group.read(_GROUP_BUFFER)):
-                latest.update(zip(numbers[::2], numbers[1::2], strict=True))
-            for position in latest.values():
-                if position >= 0:
-                    marks[position] = 1
-    return marks
+    rows = ((key_id, deleted) for _, deleted, key_id, _, _ in _read_rows(tree, end))
+    return latest_rows.mark(rows, folder)
 
 
 def _read_rows(tree: bbolt.Tree, end: bytes) -> Iterator[tuple[bytes, bool, int, int, int]]:

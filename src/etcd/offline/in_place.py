@@ -7,7 +7,8 @@ the tool changes only a few small buckets: the member list, the raft position an
 So the tool is given an *extract* instead: a database with all of the snapshot's buckets, but only
 the last row of the `key` bucket, which gives the revision. The tool restores the
 extract and writes the WAL as usual. Its changes are then applied to the snapshot file, which takes
-the place of the restored extract. The result holds the same rows as after a normal restore.
+the place of the restored extract. The result holds the same rows as after a normal restore, once
+etcd has run the compaction that a raised revision schedules (see `compaction`).
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from collections.abc import Callable
 
 import errors
 import progress
-from etcd.offline import snapshot
+from etcd.offline import compaction, snapshot
 from etcd.storage import bbolt, bbolt_writer
 from etcd.storage.bbolt import FormatError
 from machine import files
@@ -67,6 +68,7 @@ def restore(
             run_restore(path, directory)
             return
         _apply_changes(database, path)
+        compaction.finish(path)
         # The check needs the CPU and the flush needs the disk, so they run at the same time.
         with concurrent.futures.ThreadPoolExecutor(1) as pool:
             flush = pool.submit(files.fsync, path)

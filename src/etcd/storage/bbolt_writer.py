@@ -1,9 +1,9 @@
 """Edit a bbolt file that no process has open, writing few pages whatever its size.
 
 A bucket is truncated or extended at the right edge of its tree: the last leaf and the one branch
-above it on each level. These pages are read, changed and appended to the file. No data page is
-changed in place. Finally, both meta pages are pointed at the new root. Pages that became
-unreachable are free, and etcd finds them at start-up. See the `bbolt` module for the layout.
+above it on each level. These pages are read, changed and appended to the file. Finally, both
+meta pages are pointed at the new root. Pages that became unreachable are free, and etcd finds them
+at start-up. See the `bbolt` module for the layout.
 
 A branch must never be left with one child. etcd's tools accept such a file, but etcd crashes at
 its next compaction with "parent must have at least 2 children" (bbolt, `node.go`, `rebalance`).
@@ -14,6 +14,7 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import itertools
+import os
 import pathlib
 import struct
 from collections.abc import Generator, Iterable, Mapping
@@ -82,6 +83,7 @@ class Editor:
         self._raw.seek(first_page * file.meta.page_size)
         self._next = first_page
         self._trees: dict[bytes, GrowingTree] = {}
+        self._reusable: list[int] = []
 
     def open_right_edge(self, name: bytes, before: bytes = LAST_KEY) -> GrowingTree:
         """Return a bucket's tree, ready for keys to be appended at its end.
@@ -99,23 +101,37 @@ class Editor:
 
     def replace(self, name: bytes, items: Iterable[tuple[bytes, bytes]]) -> None:
         """Replace a bucket's contents with `items`, which must be in key order."""
-        tree = self._trees[name] = GrowingTree(self)
+        tree = self.start_tree(name)
         for key, value in items:
             tree.append(key, value)
+
+    def start_tree(self, name: bytes) -> GrowingTree:
+        """Return an empty tree, which replaces a bucket's contents."""
+        self._trees[name] = GrowingTree(self)
+        return self._trees[name]
 
     def put(self, name: bytes, key: bytes, value: bytes) -> None:
         """Set one key of a small bucket that this edit has not changed yet."""
         self.replace(name, sorted({**self.file.rows(name), key: value}.items()))
 
-    def write_page(self, kind: int, table: bytes, data: bytes, count: int) -> int:
-        """Append a page to the file; return its page number."""
+    def release(self, number: int) -> None:
+        """Let `write_page` overwrite a page that the caller has read, and no tree will use."""
+        self._reusable.append(number)
+
+    def write_page(self, kind: int, table: bytes, data: bytes, count: int, number: int = 0) -> int:
+        """Write a page at `number`, or else where no page is in use. Return its page number."""
         size = self.file.meta.page_size
-        number = self._next
         pages = -(-(bbolt.PAGE.size + len(table) + len(data)) // size)
-        head = bbolt.PAGE.pack(number, kind, count, pages - 1)
-        self._raw.write(b"".join((head, table, data)).ljust(pages * size, b"\0"))
+        if not number and pages == 1 and self._reusable:
+            number = self._reusable.pop()
+        head = bbolt.PAGE.pack(number or self._next, kind, count, pages - 1)
+        page = b"".join((head, table, data)).ljust(pages * size, b"\0")
+        if number:
+            os.pwrite(self._raw.fileno(), page, number * size)
+            return number
+        self._raw.write(page)
         self._next += pages
-        return number
+        return self._next - pages
 
     def finish(self) -> None:
         """Write the edited trees, the root bucket and both meta pages."""
@@ -160,17 +176,21 @@ class GrowingTree:
         self._levels: list[list[tuple[bytes, int]]] = []  # branch levels, lowest first
         if root is not None:
             self._open(root, before)
-        self._size = sum(_row_size(row.key, row.value) for row in self._rows)
+        self._size = sum(row_size(row.key, row.value) for row in self._rows)
 
     def append(self, key: bytes, value: bytes, flags: int = 0) -> None:
         """Append a key, which must sort after all existing keys."""
-        size = _row_size(key, value)
+        size = row_size(key, value)
         if self._size + size > self._full and len(self._rows) > 1:
             self._add_child(0, *self._write_leaf())
             self._rows = []
             self._size = 0
         self._rows.append(Element(flags, key, value))
         self._size += size
+
+    def append_leaf(self, first_key: bytes, number: int) -> None:
+        """Append an existing leaf page. Call `append` at least once afterwards, and not before."""
+        self._add_child(0, first_key, number)
 
     def finish(self) -> int:
         """Write the right edge; return the tree's root page number."""
@@ -245,7 +265,8 @@ class GrowingTree:
         )
 
 
-def _row_size(key: bytes, value: bytes) -> int:
+def row_size(key: bytes, value: bytes) -> int:
+    """Return the bytes that a row takes in a leaf."""
     return bbolt.LEAF_ELEMENT.size + len(key) + len(value)
 
 

@@ -2,6 +2,7 @@
 
 import functools
 import os
+import random
 import shutil
 
 import etcd_cluster
@@ -10,10 +11,12 @@ import pytest
 import errors
 from backup import verify
 from etcd.changelog import replay
-from etcd.offline import in_place, snapshot
+from etcd.offline import compaction, in_place, snapshot
 from etcd.storage import bbolt, bbolt_writer, wal
+from machine.waiting import wait_until
 
 DATABASE = "member/snap/db"
+FINISHED = b"finishedCompactRev"
 
 
 def fill(client):
@@ -32,6 +35,17 @@ def end_with_compacted_delete(client):
     fill(client)
     client.delete("key-007")
     client.compact(client.revision(), physical=True)
+
+
+def churn(client):
+    """Overwrite, delete and create again some keys, with values of very different sizes."""
+    chance = random.Random(1)
+    for _ in range(400):
+        key = f"key-{chance.randrange(90)}"
+        if chance.random() < 0.2:
+            client.delete(key)
+        else:
+            client.put(key, chance.randbytes(chance.choice((10, 10, 300, 3000, 20_000))))
 
 
 def leave_empty(client):
@@ -79,10 +93,12 @@ def list_files(data_dir):
     return {path.relative_to(data_dir): path.stat().st_mode for path in data_dir.rglob("*")}
 
 
-@pytest.mark.parametrize(
-    "write", [leave_empty, fill, end_with_large_value, end_with_compacted_delete]
-)
-def test_in_place_restore_matches_etcdutl_restore(cluster, write):
+WRITES = [leave_empty, fill, end_with_large_value, end_with_compacted_delete]
+
+
+@pytest.mark.parametrize("write", WRITES)
+def test_in_place_restore_matches_etcdutl_restore(cluster, write, monkeypatch):
+    monkeypatch.setattr(compaction, "finish", lambda _: None)  # See the next test.
     taken = take_snapshot(cluster, write)
     (node,), members = new_nodes(cluster, 1)
     for bump in (0, 1000):
@@ -99,6 +115,48 @@ def test_in_place_restore_matches_etcdutl_restore(cluster, write):
         assert wal.member_ids(found) == wal.member_ids(expected)
         assert wal.last_entry(found) == wal.last_entry(expected)
         bbolt_writer.check_branches(found / DATABASE)
+
+
+@pytest.mark.parametrize(
+    "write", [churn, *(pytest.param(each, marks=pytest.mark.slow) for each in WRITES)]
+)
+def test_early_compaction_gives_the_same_member_as_that_of_etcd(cluster, write):
+    path = take_snapshot(cluster, write)
+    revision = snapshot.revision(path)
+    nodes, members = new_nodes(cluster, 2)
+    restorer(nodes[0], members)(path, nodes[0].data_dir)
+
+    in_place.restore(path, nodes[1].data_dir, restorer(nodes[1], members))
+
+    early = read_rows(nodes[1].data_dir)
+    for node in nodes:
+        node.start(initial_cluster=members, token="new")
+    cluster.await_healthy(nodes=nodes)
+    by_etcd = wait_until(lambda: read_compacted(cluster, nodes[0]), 30, 0.2)
+    assert early[b"key"] == by_etcd[b"key"]
+    assert dict(early[b"meta"])[FINISHED] == dict(by_etcd[b"meta"])[FINISHED]
+
+    client = cluster.client(nodes[1])
+    assert client.get_prefix("") == cluster.client(cluster.nodes[0]).get_prefix("")
+    assert not client.has_revision(revision + 999)
+    assert client.put("after", "x") == revision + 1001
+    hashes = {client.hash_kv(node.client_url, revision + 1001) for node in nodes}
+    assert len(hashes) == 1
+    # etcd must be able to rebalance the rebuilt tree.
+    for row in client.get_prefix("")[::2]:
+        client.delete(row.key)
+    client.compact(client.revision(), physical=True)
+    client.defragment(nodes[1].client_url)
+    assert client.get_prefix("") == cluster.client(nodes[0]).get_prefix("")
+
+
+def read_compacted(cluster, node):
+    """Return a running member's rows, or None if it is still compacting."""
+    path = cluster.folder / "member.db"
+    path.unlink(missing_ok=True)
+    rows = read_rows_of(cluster.client(node).snapshot(path).path)
+    meta = dict(rows[b"meta"])
+    return rows if meta.get(FINISHED) == meta[b"scheduledCompactRev"] else None
 
 
 @pytest.fixture(params=["scheduled", "tombstone removed", "finished"])
@@ -130,11 +188,10 @@ def compacting(request, cluster):
 def test_restore_during_compaction_bumps_revision(cluster, compacting, bump):
     path, revision = compacting
     (node,), members = new_nodes(cluster, 1)
-    finished = dict(read_rows_of(path)[b"meta"]).get(b"finishedCompactRev")
 
     in_place.restore(path, node.data_dir, restorer(node, members, bump))
 
-    assert dict(read_rows(node.data_dir)[b"meta"]).get(b"finishedCompactRev") == finished
+    assert len(read_rows(node.data_dir)[b"key"]) == 19 + 1  # with the row of the new revision
     node.start(initial_cluster=members, token="new")
     cluster.await_healthy(nodes=[node])
     client = cluster.client(node)
@@ -150,25 +207,6 @@ def test_backup_taken_during_compaction_passes_verification(cluster, compacting)
     for each in (path, compacted):
         found = verify.verify_snapshot(each, cluster.folder / "work")
         assert (found.revision, found.keys) == (revision, 19)
-
-
-@pytest.mark.slow
-def test_members_restored_in_place_and_by_etcdutl_form_one_cluster(cluster):
-    path = take_snapshot(cluster, fill)
-    revision = snapshot.revision(path)
-    nodes, members = new_nodes(cluster, 2)
-    restorer(nodes[0], members)(path, nodes[0].data_dir)
-    in_place.restore(path, nodes[1].data_dir, restorer(nodes[1], members))
-    for node in nodes:
-        node.start(initial_cluster=members, token="new")
-    cluster.await_healthy(nodes=nodes)
-
-    client = cluster.client(nodes[1])
-    assert client.put("after", "x") == revision + 1001
-    client.compact(revision + 1001, physical=True)
-    client.defragment(nodes[1].client_url)
-    assert len(client.get_prefix("")) == 202
-    assert client.get_prefix("") == cluster.client(nodes[0]).get_prefix("")
 
 
 def test_damaged_key_page_is_rejected(cluster):

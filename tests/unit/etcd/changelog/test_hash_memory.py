@@ -9,7 +9,7 @@ import pytest
 
 from etcd import protowire
 from etcd.changelog import kv_hash
-from etcd.storage import bbolt, wal
+from etcd.storage import bbolt, latest_rows, wal
 
 ROWS, KEYS, PER_PAGE = 60_000, 50_000, 50
 
@@ -42,9 +42,9 @@ def test_hash_needs_a_few_bytes_for_each_key(tmp_path, monkeypatch):
     kept = (key + value for _, key, value in map(row, range(ROWS - KEYS, ROWS)) if len(key) == 17)
     expected = wal.crc32c(0, b"key" + b"".join(kept))
     monkeypatch.setattr(bbolt, "File", Generated)
-    monkeypatch.setattr(kv_hash, "_BATCH", 1000)
-    monkeypatch.setattr(kv_hash, "_GROUPS", 16)
-    monkeypatch.setattr(kv_hash, "_GROUP_BUFFER", 1024)
+    monkeypatch.setattr(latest_rows, "_BATCH", 1000)
+    monkeypatch.setattr(latest_rows, "_GROUPS", 16)
+    monkeypatch.setattr(latest_rows, "_GROUP_BUFFER", 1024)
     tracemalloc.start()
     try:
         assert kv_hash.matches_hash(tmp_path / "db", ROWS, ROWS, expected)
