@@ -5,9 +5,11 @@ The tests continue each other, in order. `test_standby.py` runs the table's `pro
 
 import json
 
+import bucket
 import pytest
 from cluster_under_test import Cluster
 from reader import Shell, find_preview, follow, provide_bucket
+from stored_backups import assert_encrypted
 
 pytestmark = [pytest.mark.slow, pytest.mark.minijuju, pytest.mark.timeout(1800)]
 
@@ -70,3 +72,4 @@ def test_total_loss_guide_restores_archived_write(cluster: Cluster, shell: Shell
     shell.repeat(find_preview("restore time=latest"), r"with\s+every\s+write\s+up\s+to")
     follow("how-to/recover-total-loss.md", shell, cluster, "Restore")
     assert cluster.wait_healthy(3, timeout=420).get("/app/config") == "second"
+    assert_encrypted(cluster, f"{bucket.ROOT}/my-bucket")

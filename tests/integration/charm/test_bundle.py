@@ -11,6 +11,7 @@ import sys
 import bundles
 import yaml
 from cluster_under_test import Cluster, eventually
+from stored_backups import assert_encrypted
 
 ISSUER = "openssl x509 -noout -issuer -in /etc/etcd/tls/{}/cert.pem"
 CLIENT = "kubernetes-control-plane"
@@ -44,6 +45,7 @@ def test_bundle_takes_backups_and_serves_classic_users(juju, etcd_charm, tmp_pat
     listing = "etcd-admin backup list -o json"
     eventually(lambda: '"id"' in cluster.shell("etcd/0", listing, ok=False), every=5)
     assert cluster.shell("s3-integrator/0", "find /srv/s3/data/etcd-backups -name '*.db*.bin'")
+    assert_encrypted(cluster, "/srv/s3/data/etcd-backups", "s3-integrator/0")
     assert juju.config("etcd")["archive"] is True
     Cluster(juju, CLIENT).says(f"{CLIENT}/0", "Using the settings of etcd/0")
 

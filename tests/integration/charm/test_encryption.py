@@ -4,12 +4,14 @@ import bucket
 import pytest
 from cluster_under_test import Cluster, eventually
 from reader import Shell, follow, provide_bucket, read_blocks
+from stored_backups import assert_encrypted
 
 pytestmark = [pytest.mark.slow, pytest.mark.minijuju, pytest.mark.timeout(900)]
 
 GUIDE = "how-to/encrypt-backups.md"
 STORE = "0"  # the machine that serves the bucket
 FOLDER = f"{bucket.ROOT}/my-bucket/etcd/production"
+ENCRYPTED_SINCE = "/root/encrypted-since"
 LIST = "juju run etcd/leader list-backups"
 REMOTE = 'rclone-config="$secret" backup-remote=store:my-bucket/etcd cluster-name=production'
 
@@ -41,6 +43,7 @@ def test_passphrase_leaves_only_earlier_backups_in_clear_text(cluster: Cluster, 
     cluster.run("create-backup")
     clear = f"find {FOLDER} -type f ! -name '*.bin' ! -name '20*' ! -name '*.seg'"
     eventually(lambda: not cluster.shell(STORE, clear).strip(), 120)
+    cluster.shell(STORE, f"touch {ENCRYPTED_SINCE}")
 
 
 def test_changed_passphrase_needs_the_previous_one(cluster: Cluster, shell: Shell):
@@ -100,3 +103,4 @@ def test_new_application_needs_the_passphrase(cluster: Cluster, shell: Shell, et
     drill.says("drill/0", "passphrase is wrong", 120)
     shell.run("juju update-secret typo passphrase#file=passphrase.txt")
     drill.says("drill/0", "none verified by this application", 120)
+    assert_encrypted(cluster, FOLDER, newer=ENCRYPTED_SINCE)

@@ -8,7 +8,7 @@ import time
 import bucket
 import pytest
 from cluster_under_test import Cluster, eventually
-from stored_backups import STORE, list_files
+from stored_backups import STORE, list_files, list_segments
 
 pytestmark = [pytest.mark.slow, pytest.mark.minijuju, pytest.mark.timeout(1200)]
 
@@ -57,10 +57,14 @@ def test_drill_cannot_take_the_folder(cluster: Cluster, drill: Cluster):
 
 def test_running_owner_is_not_stopped_without_a_confirmation(cluster: Cluster, drill: Cluster):
     owner = list_files(cluster, FIRST, "owner*")
+    backups = list_files(cluster, FIRST, "*.db*")
     cluster.juju.config("drill", {"backup-interval": "24h"})
+    drill.put("unsaved", "from the drill")
     assert "take-over" not in drill.says(drill.leader(), "belongs to")
     assert "stop-owner" in drill.refusal("create-backup", take_over=True)
     assert list_files(cluster, FIRST, "owner*") == owner
+    assert list_files(cluster, FIRST, "*.db*") == backups
+    assert len({name.partition("/")[0] for name in list_segments(cluster, FIRST)}) == 1
     cluster.juju.config("drill", {"backup-interval": "off"})
     drill.wait_healthy(1)
 
