@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import contextlib
+import itertools
 import json
 import os
 import pathlib
@@ -17,19 +18,12 @@ import progress
 from backup.restore import snapshot_file
 from cluster.analysis import queries
 from cluster.model import generation
-from commands.backups import (
-    create_backup,
-    snapshot,
-)
-from commands.diagnostics import report
+from commands.backups import create_backup
 from commands.framework import parameters, progress_bar, registry
 from commands.framework.admin_host import AdminHost
 from commands.framework.parameters import Schema
 from commands.framework.result import CommandResult
-from commands.members import (
-    compact,
-    health,
-)
+from commands.members import compact
 from commands.recovery import restore_params, restore_wait
 from commands.security import certificates
 from errors import BackupError
@@ -51,13 +45,26 @@ _CHARM_TIMEOUT = 600.0
 _PASSES = 6
 _LONGEST_USAGE_ERROR = 600  # characters; enough for the list of all commands
 _INTERRUPTED = 130  # the shell's exit code for Ctrl-C
-_SHARED = (
-    "alarm-disarm", "alarm-list", "defrag", "delete-backup", "diff-backup", "endpoint-status",
-    "endpoints", "health", "history", "list-backups", "member-list", "member-remove",
-    "move-leader", "pin-backup", "preview", "snapshot", "undelete", "unpin-backup",
-    "usage", "verify-backup",
-)  # fmt: skip
-"""The actions that their own modules register as commands. This module defines the others."""
+_SHARED = {
+    "alarm": ("alarm-disarm", "alarm-list"),
+    "backup": (
+        "delete-backup", "diff-backup", "list-backups", "pin-backup", "unpin-backup",
+        "verify-backup",
+    ),
+    "endpoint": ("endpoint-status", "endpoints", "health"),
+    "member": ("member-list", "member-remove"),
+    **{
+        name: (name,)
+        for name in (
+            "defrag", "health", "history", "move-leader", "preview", "snapshot", "undelete",
+            "usage",
+        )
+    },
+}  # fmt: skip
+"""The actions that their own modules register as commands, by the command's first word.
+
+This module defines the other commands.
+"""
 _ALIASES = {
     "alarm": ("alarms",),
     "backup": ("b", "backups"),
@@ -82,17 +89,10 @@ _RESTORE_FLAGS = {
     "yes": _YES,
 }
 _REVISION = {**parameters.schemas("compact")["revision"], "type": "integer"}
-_FILE = {"type": "string", "x-allow-empty": True, "description": "The file to create."}
 
 
 class DeclinedError(errors.Error):
     """The person at the terminal did not confirm."""
-
-
-for _action in _SHARED:
-    registry.load(_action)
-registry.command("health", "endpoint health")(health.health)
-registry.command("snapshot", "snapshot save FILE", file=_FILE)(snapshot.take_snapshot)
 
 
 @registry.command("certificates", "certificates")
@@ -120,6 +120,8 @@ def _compact(
 @registry.command("report", "report")
 def _report(host: AdminHost, target: str, since: str) -> CommandResult:
     """Save logs and status in a tarball for support, without etcd keys or secrets."""
+    from commands.diagnostics import report
+
     return report.run(generation.unit_name(host.config.member), target, since)
 
 
@@ -264,8 +266,14 @@ class _Parser(argparse.ArgumentParser):
         super().error(untrusted.printable(message, _LONGEST_USAGE_ERROR))
 
 
-def build_parser() -> argparse.ArgumentParser:
-    """Return the argument parser for the registered commands."""
+def build_parser(first_word: str = "") -> argparse.ArgumentParser:
+    """Return the argument parser.
+
+    If `first_word` begins a shared command, the other shared commands are left out. Importing
+    them all would take longer than most commands do.
+    """
+    for action in _SHARED.get(first_word) or itertools.chain(*_SHARED.values()):
+        registry.load(action)
     top = _Parser(prog="etcd-admin", description=__doc__)
     _add_output(top, "table")
     parsers = {"": top}
@@ -365,7 +373,8 @@ def main(argv: Sequence[str] | None = None) -> int:
     The code is 1 if the command fails, with the reason on standard error. As with etcdctl, it is
     also 1 if a health check finds the cluster unhealthy.
     """
-    args = build_parser().parse_args(argv)
+    words = sys.argv[1:] if argv is None else argv
+    args = build_parser(words[0] if words else "").parse_args(words)
     try:
         with progress_bar.reporting():
             result = _run_command(args)

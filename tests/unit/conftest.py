@@ -23,6 +23,7 @@ from support import state_files
 # Many tests parse the charm's YAML files, or run etcd-admin several times.
 yaml.safe_load = functools.partial(yaml.load, Loader=yaml.CSafeLoader)
 etcd_admin.build_parser = functools.cache(etcd_admin.build_parser)
+etcd_admin.build_parser()  # This registers all commands.
 
 
 @pytest.fixture(autouse=True)

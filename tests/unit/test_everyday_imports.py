@@ -35,6 +35,14 @@ def test_charm_loads_no_rare_subject():
     assert [name for name in loaded if name.startswith(RARE_SUBJECTS + SLOW_PACKAGES)] == []
 
 
+def test_etcd_admin_loads_only_the_command_that_runs():
+    script = "from commands import etcd_admin as a; a.build_parser('backup'); "
+    script += "import sys; print(*sys.modules)"
+    loaded = subprocess.check_output([sys.executable, "-c", script], cwd=SRC, text=True).split()
+    assert "commands.backups.diff_backup" in loaded
+    assert not {"ops", "commands.backups.undelete", *SLOW_PACKAGES} & set(loaded)
+
+
 def test_rare_subjects_exist():
     paths = [SRC / pathlib.Path(*name.split(".")) for name in RARE_SUBJECTS]
     assert [p for p in paths if not p.is_dir() and not p.with_suffix(".py").is_file()] == []

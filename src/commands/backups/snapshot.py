@@ -27,7 +27,10 @@ from etcd.offline import snapshot
 from etcd.offline.snapshot import SnapshotInfo
 from machine import files, processes
 
+_FILE = {"type": "string", "x-allow-empty": True, "description": "The file to create."}
 
+
+@registry.command("snapshot", "snapshot save FILE", file=_FILE)
 @registry.shared("snapshot", "snapshot")
 def take_snapshot(host: Host, target: str, keys_version: str, file: str = "") -> CommandResult:
     """Save a snapshot on this unit.

@@ -55,6 +55,7 @@ _NO_REMOTE = "No remote is configured"
 _UNTESTED_REMOTE = "the remote has not passed its test"
 
 
+@registry.command("health", "endpoint health")
 @registry.shared("health", "health")
 def health(host: Host) -> CommandResult:
     """Report the cluster's health; exit with code 1 if it is unhealthy."""

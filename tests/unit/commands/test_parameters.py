@@ -174,9 +174,10 @@ def test_action_is_in_the_file_that_its_name_says(name):
 
 def test_etcd_admin_has_every_shared_action():
     sources = pathlib.Path(etcd_admin.__file__).parent.rglob("*.py")
-    pattern = re.compile(r'^@registry.shared\("(.*?)"', re.MULTILINE)
-    shared = [name for path in sources for name in pattern.findall(path.read_text())]
-    assert sorted(etcd_admin._SHARED) == sorted(shared)
+    pattern = re.compile(r'^@registry.(?:shared|command)\("(.*?)", "([a-z-]+)', re.MULTILINE)
+    others = (path for path in sources if path.name != "etcd_admin.py")
+    shared = {found for path in others for found in pattern.findall(path.read_text())}
+    assert {(name, word) for word, names in etcd_admin._SHARED.items() for name in names} == shared
 
 
 FUNCTIONS = {
