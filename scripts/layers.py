@@ -18,7 +18,7 @@ LAYERS = {
     " > machine > progress > background > values > errors, records",
     "commands": "actions, etcd_admin > classic, diagnostics, roles, security"
     " > backups, members, recovery > framework",
-    "hook": "run, failures, process > advisories, maintenance > reconcile, unit_status"
+    "hook": "run, failures, process > advisories, maintenance, migration > reconcile, unit_status"
     " > standby > access > restore > backups > certificates, lifecycle > context",
     "keeper": "service > exporter > metrics > *",
     "backup": "admin, standby > continuity, create > comparison, source > worker"

@@ -19,7 +19,6 @@ if __name__ == "__main__":
 import ops
 
 import errors
-from backup import keeper_files
 from etcd.datadir import root as data_root
 from etcd.datadir.root import DataRoot
 from etcd.server import service
@@ -31,6 +30,7 @@ from hook.context.local_state import LocalState
 from hook.context.unit import HookState, Node
 from hook.lifecycle import admin_command, install, machine_owner
 from hook.lifecycle.machine_owner import ForeignEtcdError
+from hook.migration import pending
 from hook.reconcile import fast_path
 from hook.unit_status import UnitStatus
 from machine import untrusted
@@ -171,15 +171,15 @@ class EtcdCharm(ops.CharmBase):
                 # An error here must not block the installation. The reconcile below reports it.
                 with contextlib.suppress(PeerError):
                     self.peers.ensure_authorities()  # Other units need the CAs in their next hook.
-            # Juju skips `upgrade-charm` on a unit that it refreshes while a hook is failing.
-            unmigrated = any(path.exists() for path in keeper_files.list_old_paths())
-            unmigrated = unmigrated or config_rollout.awaits_conversion(self.peers)
-            if isinstance(event, ops.UpgradeCharmEvent) or unmigrated:
-                self._migrate()
+            is_refresh = isinstance(event, ops.UpgradeCharmEvent)
+            if is_refresh or pending.has_old_files(self.peers):
+                self._convert_machine()
             install.ensure(self, self.peers, event, fresh)
             if isinstance(event, ops.StorageDetachingEvent) and not self.peers.dying:
                 failures.stop_for_detached_storage(self.unit.name, event.storage.full_id)
             elif self.peers.related:
+                if self.peers.is_leader() and (is_refresh or pending.has_old_records(self.peers)):
+                    self._convert_records()
                 self._reconcile(event)
                 self._save_last_writes()  # The other units may have been removed meanwhile.
         except tuple(unit_status.ERROR_REASONS) as error:
@@ -216,15 +216,20 @@ class EtcdCharm(ops.CharmBase):
         with contextlib.suppress(ops.ModelError):  # Juju may have deleted the unit meanwhile.
             self.unit.status = ops.MaintenanceStatus(untrusted.printable(message))
 
-    def _migrate(self) -> None:
-        from hook.lifecycle import migration
+    def _convert_machine(self) -> None:
+        from hook.migration import procedure
 
-        migration.run(
+        procedure.convert_machine(
             self.peers,
             self.config,
             self.certificates.has_signed,
             lambda: self.build_node().settings.certificate_key_type,
         )
+
+    def _convert_records(self) -> None:
+        from hook.migration import records
+
+        records.convert_records(self.peers)
 
     def _ignores(self, event: ops.EventBase) -> bool:
         """Return whether the event has nothing for the charm to act on."""

@@ -4,7 +4,7 @@ Each file is declared once, as a `StateFile` constant in the module that owns it
 `docs/contributing/state-files.md` is generated from those declarations, and says what each holds.
 
 A refreshed charm reads what its predecessor wrote, so a new path or format needs a step in
-`hook.lifecycle.migration`.
+`hook.migration`.
 """
 
 from __future__ import annotations

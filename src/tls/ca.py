@@ -452,7 +452,7 @@ def _name(application: str, domain: str) -> str:
     """Return a CA name with a random suffix.
 
     The peer CA and the client CA must get different suffixes. If they shared a suffix,
-    `hook.access.record` would conclude that the charm's first release created the cluster.
+    `hook.migration.records` would conclude that the charm's first release created the cluster.
     """
     return f"{application[:40]} {domain} CA {secrets.token_hex(4)}"
 

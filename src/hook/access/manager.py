@@ -70,7 +70,6 @@ def reconcile(node: ObservedNode, endpoint: EtcdClients, *, db_related: bool) ->
     # If it acted, it would delete users that are still needed.
     if not node.peers.is_leader() or node.peers.dying or not node.state.me.token:
         return AccessStatus()
-    record.record_original_name(node.peers, record.original_name(node.peers))
     if not node.runs("manage_users"):  # The old cluster must not get any user of ours.
         needs_user = db_related and bool(node.peers.state().get(AUTH_KEY))
         wanted = needs_user or endpoint.related or node.settings.authentication is not None

@@ -15,7 +15,6 @@ import msgspec
 from cluster.access.model import DB_USER, AccessRecord
 from etcd.server import service
 from relations.peer.schema import PeerError
-from tls import certificate
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -26,7 +25,7 @@ if TYPE_CHECKING:
 _LOADED = "client-trust"  # key in a unit's extras
 PASSWORDS_SECRET = "client-passwords"  # noqa: S105 - the label
 _PASSWORDS_KEY = "passwords"
-_ORIGINAL_KEY = "default-common-name"  # in the application's state
+ORIGINAL_KEY = "default-common-name"  # in the application's state
 _LATER_NAME = "operator"
 
 
@@ -105,9 +104,7 @@ def fingerprint_passwords(password: str, generation_token: str) -> str:
 # Operators may hold certificates that the charm has no record of.
 #
 # The charm's first release issued certificates named `client`, and kept no record of them. They
-# need that etcd user once authentication is on. The release did not record its version either, so
-# it is recognised by its CAs: the names of its peer CA and client CA end in the same random
-# suffix. The leader records the result, because a CA rotation replaces that evidence.
+# need that etcd user once authentication is on, also on a standby that takes the cluster's place.
 
 
 def may_have_unrecorded(node: Node) -> bool:
@@ -121,24 +118,10 @@ def may_have_unrecorded(node: Node) -> bool:
 
 
 def original_name(peers: Peers) -> str:
-    """Return the default common name of the release that deployed the cluster.
-
-    Raises:
-        PeerError: the peer relation or the CA secret cannot be read.
-    """
-    if recorded := peers.state().get(_ORIGINAL_KEY):
-        return recorded
-    if not peers.authorities_fingerprint():
-        return _LATER_NAME  # a new deployment, which has no CAs yet
-    cas = peers.require_authorities()
-    return DB_USER if _suffix(cas.peer.cert) == _suffix(cas.client.cert) else _LATER_NAME
+    """Return the default common name of the release that deployed the cluster."""
+    return peers.state().get(ORIGINAL_KEY, _LATER_NAME)
 
 
 def record_original_name(peers: Peers, name: str) -> None:
     """On the leader, record the result of `original_name`."""
-    peers.set_state(_ORIGINAL_KEY, name)
-
-
-def _suffix(ca: bytes) -> str:
-    subject = certificate.load_all(ca, "the cluster's CA")[0].subject
-    return certificate.common_name_of(subject).rpartition(" ")[2]
+    peers.set_state(ORIGINAL_KEY, name)

@@ -108,7 +108,7 @@ class RequestReader:
 
     @functools.cached_property
     def _revoked(self) -> frozenset[str]:
-        return frozenset(operator_clients.revoked_serials(self._node))
+        return frozenset(operator_clients.revoked_serials(self._node.peers))
 
     @functools.cached_property
     def _issued(self) -> frozenset[str]:

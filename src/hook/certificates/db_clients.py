@@ -35,16 +35,9 @@ log = logging.getLogger(__name__)
 CREDENTIALS = "db-client"  # app-owned secret
 RENEW_BELOW = 90  # days of validity left at which a certificate is renewed
 DAYS = 365
-SHARED_GRACE = 86400  # seconds for applications to switch from the shared certificate to their own
-_SHARED = "shared"
-"""The record's key for the one certificate that earlier revisions gave to all applications."""
-_STATE = "consumers"
-_PREVIOUS = "consumers-had"
-"""The state key for certificates that were renewed but are still valid.
-
-They cannot be stored under `_STATE`. A leader that runs an older version of the charm revokes
-every entry there whose key is not a relation ID.
-"""
+# Keys in the application's `state`.
+CURRENT_KEY = "consumers"
+_PREVIOUS_KEY = "consumers-had"  # certificates that were renewed, but are still valid
 
 
 class _Issued(NamedTuple):
@@ -152,20 +145,13 @@ def _sync_certificates(node: Node, relation: db.Db) -> None:
     if secret is None and recorded:
         return  # Juju cannot find the secret now. The issued certificates stay valid.
     secret = secret or {}
-    revoked = operator_clients.revoked_serials(node)
+    revoked = operator_clients.revoked_serials(node.peers)
     given: dict[str, _Issued] = {}
     kept: dict[str, str] = {}
     signer = authorities.client.client_signer
-    ours = authorities.client.ca
     # Renew a certificate that expires before `due`. No certificate outlives its CA, so `due` is
     # capped at the CA's expiry. Otherwise, every hook would renew certificates as that date nears.
     due = min(now + RENEW_BELOW * certificate.DAY, int(certificate.validity(signer.cert)[1]))
-    shared = recorded.get(_SHARED) or _describe(secret.get("client-cert", ""), ours, now)
-    if shared is not None and now < shared.at + SHARED_GRACE:
-        # Units that still run an earlier charm revision read the certificate that all relations
-        # used to share, so keep it.
-        given[_SHARED] = shared
-        kept = {key: text for key, text in secret.items() if key in ("client-cert", "client-key")}
     for number in sorted(present):
         names = _secret_keys(int(number))
         pair = {name: secret[name] for name in names if name in secret}
@@ -181,12 +167,14 @@ def _sync_certificates(node: Node, relation: db.Db) -> None:
             given |= _previous_certificates(recorded, number, facts.serial, now)
         kept |= pair
     dropped = (each for number, each in recorded.items() if number not in given)
-    operator_clients.add_revoked_serials(node, {each.serial: each.expires_at for each in dropped})
+    operator_clients.add_revoked_serials(
+        node.peers, {each.serial: each.expires_at for each in dropped}
+    )
     for number in sorted(filter(str.isdecimal, recorded.keys() - present)):
         cutoffs.request(node, int(number))
     if kept and kept != secret:
         node.peers.set_secret(CREDENTIALS, kept)
-    for key, replaced in ((_STATE, False), (_PREVIOUS, True)):
+    for key, replaced in ((CURRENT_KEY, False), (_PREVIOUS_KEY, True)):
         part = {number: each for number, each in given.items() if (" " in number) is replaced}
         node.peers.set_state(key, _RECORD.to_json(_Record(part)) if part else "")
 
@@ -224,7 +212,7 @@ def _read_record(peers: Peers) -> dict[str, _Issued]:
     state = peers.state()
     try:
         previous, current = (
-            _RECORD.read_json(state.get(key) or "{}").given for key in (_PREVIOUS, _STATE)
+            _RECORD.read_json(state.get(key) or "{}").given for key in (_PREVIOUS_KEY, CURRENT_KEY)
         )
         return previous | current
     except InputError as error:

@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from hook.context.unit import Node
+    from relations.peer.relation import Peers
 
 
 def issue_certificate(
@@ -95,7 +96,7 @@ def scraper_certificates(node: Node, *, expired: bool = False) -> dict[IssuedCer
     With `expired`, also return those that expired in the last month.
     """
     bundle = node.peers.scrapers()
-    return scrapers.read(bundle, revoked_serials(node), _cutoff(expired)) if bundle else {}
+    return scrapers.read(bundle, revoked_serials(node.peers), _cutoff(expired)) if bundle else {}
 
 
 def _cutoff(expired: bool) -> float:
@@ -114,16 +115,16 @@ def record_issued(node: Node) -> None:
     node.peers.record_client_certificates(issued.to_text(known))
 
 
-def revoked_serials(node: Node) -> dict[str, int]:
+def revoked_serials(peers: Peers) -> dict[str, int]:
     """Map each revoked serial number to the expiry time of its certificate."""
-    return revocation.parse_revoked_serials(node.peers.revoked())
+    return revocation.parse_revoked_serials(peers.revoked())
 
 
-def add_revoked_serials(node: Node, serials: Mapping[str, int]) -> None:
+def add_revoked_serials(peers: Peers, serials: Mapping[str, int]) -> None:
     """On the leader, revoke certificates. `serials` maps each serial number to its expiry time."""
     if serials:
-        listed = revocation.latest({**revoked_serials(node), **serials}, now=time.time())
-        node.peers.set_revoked(revocation.to_text(listed))
+        listed = revocation.latest({**revoked_serials(peers), **serials}, now=time.time())
+        peers.set_revoked(revocation.to_text(listed))
 
 
 def certificate_states(
@@ -137,7 +138,7 @@ def certificate_states(
     certificates = issued_certificates(node, expired=expired)
     if not certificates or (authorities := node.peers.authorities()) is None:
         return []
-    revoked = revoked_serials(node)
+    revoked = revoked_serials(node.peers)
     ours = inventory.details(authorities.client.copies)
     trusted_cas = {rotation_record.short_fingerprint(each.fingerprint) for each in ours}
     created = min(each.not_after for each in ours) - ca.CA_DAYS * certificate.DAY
@@ -174,7 +175,7 @@ def revoke_certificates(node: Node, serial: str, name: str) -> tuple[IssuedCerti
     """
     if bool(serial) == bool(name):
         raise client_archive.BundleError("give either serial or common-name. Nothing was revoked")
-    known = revoked_serials(node)
+    known = revoked_serials(node.peers)
     wanted = serial.lower().replace(":", "").lstrip("0")
     valid = (*issued_certificates(node, expired=True), *scraper_certificates(node, expired=True))
     name = name and client_archive.parse_common_name(name)
@@ -189,7 +190,7 @@ def revoke_certificates(node: Node, serial: str, name: str) -> tuple[IssuedCerti
             f"no valid client certificate has {which}. Nothing was revoked. Run "
             f"{juju_run.quoted(node.unit, 'list-client-certificates')} to see them all"
         )
-    add_revoked_serials(node, {cert.serial: cert.expires_at for cert in found})
+    add_revoked_serials(node.peers, {cert.serial: cert.expires_at for cert in found})
     return tuple(found)
 
 

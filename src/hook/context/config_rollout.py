@@ -8,7 +8,6 @@ when the unit that rejected them can use them after all.
 
 from __future__ import annotations
 
-import contextlib
 import json
 import logging
 import time
@@ -29,7 +28,6 @@ from hook.context.resolution import EtcdRejection
 from hook.context.settings import ETCD, Problem, Settings, SettingsError
 from machine import files, state_file
 from machine.state_file import StateFile
-from relations.peer.schema import PeerError
 from values.options import Raw
 
 if TYPE_CHECKING:
@@ -42,10 +40,10 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 IN_FORCE = "options-in-force"  # a JSON object; see `resolution.select_for_record`
-OLD_RECORD = "options"  # its predecessor up to release 2.0, which only the migration reads
 REFUSED = "refused-options"  # "FINGERPRINT REASON"
 REFUSED_BY = "refused-options-by"  # "FINGERPRINT UNIT", and then any options at fault
 CONVERTED = StateFile(files.MEMORY / "converted-options", state_file.TEXT, default="")
+"""Stands in for `IN_FORCE` on a unit that is refreshed before the leader; see `hook.migration`."""
 FAILED = StateFile(
     files.MEMORY / "failed-options",
     state_file.TEXT,
@@ -90,14 +88,6 @@ def parse_record(text: str) -> Raw:
     except (msgspec.DecodeError, RecursionError):
         log.warning("Ignoring the record of the options in force, because it is malformed")
         return {}
-
-
-def awaits_conversion(peers: Peers) -> bool:
-    """Return whether the options in force are still only in the record of an earlier release."""
-    with contextlib.suppress(PeerError):  # The reconcile reports this.
-        state = peers.state()
-        return OLD_RECORD in state and IN_FORCE not in state and not CONVERTED.exists()
-    return False
 
 
 def apply_options(node: PreparedNode, *, options_only: bool) -> None:
@@ -196,8 +186,6 @@ def _reject(node: Node, reason: str, names: tuple[str, ...] = ()) -> None:
     Raises:
         SettingsError: that would change nothing. No rejection is published.
     """
-    # The reason must end with the unit's name, because a leader that runs an earlier charm
-    # revision reads the name from there.
     rejection = Failure(node.settings.requested_fingerprint, f"{reason} ({node.unit})")
     me = node.state.me
     names = (*me.rejected_names, *names) if names else ()
@@ -274,7 +262,6 @@ def record_in_force(node: Node, *, etcd_runs_them: bool) -> None:
     earlier = _read_earlier(node.peers)
     record = resolution.select_for_record(node.settings, earlier, etcd_runs_them=etcd_runs_them)
     node.peers.set_state(IN_FORCE, json.dumps(record, sort_keys=True))
-    node.peers.set_state(OLD_RECORD, "")
 
 
 def _record_rejection(peers: Peers, wanted: str, living: list[Unit]) -> None:
@@ -299,14 +286,10 @@ def _record_rejection(peers: Peers, wanted: str, living: list[Unit]) -> None:
 
 
 def _read_rejecting_unit(state: Mapping[str, str]) -> tuple[str, tuple[str, ...]]:
-    """Return the unit whose rejection is recorded, and the options at fault.
-
-    A leader of an earlier charm revision neither writes nor clears `REFUSED_BY`. It names the
-    unit only at the end of the reason, as `(etcd/1)`.
-    """
-    fingerprint, _, reason = state.get(REFUSED, "").partition(" ")
+    """Return the unit whose rejection is recorded, and the options at fault."""
+    fingerprint = state.get(REFUSED, "").partition(" ")[0]
     match state.get(REFUSED_BY, "").split():
         case [recorded_for, unit, *names] if recorded_for == fingerprint:
             return unit, tuple(names)
         case _:
-            return reason.rpartition("(")[2].removesuffix(")"), ()
+            return "", ()

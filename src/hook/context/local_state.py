@@ -22,8 +22,6 @@ TIMERS_FILE = StateFile(
     durability=Durability.IN_PLACE,
     folder_mode=0o755,
 )
-# Earlier revisions used a file named `examined`. It is ignored, because they also recorded data as
-# damaged when they merely lacked the memory to read it.
 DATA_CHECK_FILE = StateFile(
     files.MEMORY / "data-examined",
     state_file.TEXT,

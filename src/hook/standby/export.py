@@ -22,7 +22,7 @@ import records
 from backup import keeper_files
 from backup.catalog.signing import Keys
 from backup.remote.error_map import RemoteError
-from backup.standby import credentials, updates
+from backup.standby import updates
 from backup.standby.credentials import Primary
 from backup.standby.updates import Update
 from hook.access import record as access_record
@@ -201,7 +201,7 @@ def read(model: ops.Model, node: Node) -> Export:
         ExportError: the secret cannot be read, or holds no export of this standby's primary.
     """
     uri = str(node.options.get(OPTION) or "")
-    followed = followed_folder(node.peers)
+    followed = node.peers.role_record().primary
     if not uri:
         raise ExportError(
             f"{OPTION} was reset, but a standby keeps its role and its data. Set the option "
@@ -222,12 +222,6 @@ def read(model: ops.Model, node: Node) -> Export:
             "another primary or folder, deploy another application"
         )
     return found
-
-
-def followed_folder(peers: Peers) -> str:
-    """Return the folder that this standby follows, or "". Earlier revisions kept it in a file."""
-    primary = credentials.read()
-    return peers.role_record().primary or (primary.folder if primary else "")
 
 
 def promoted_cas(peers: Peers, export: Export) -> ClusterCAs:
@@ -251,7 +245,7 @@ def adopt(node: Node, export: Export, users: Iterable[str]) -> None:
     old_ca.inherit(node, export.old_ca)
     both = issued.unexpired([export.issued, *peers.client_certificates()], time.time())
     peers.record_client_certificates(issued.to_text(both))
-    operator_clients.add_revoked_serials(node, revocation.parse_revoked_serials(export.revoked))
+    operator_clients.add_revoked_serials(peers, revocation.parse_revoked_serials(export.revoked))
     if export.passwords:
         access_record.write_passwords(peers, export.passwords)
     access_record.record_original_name(peers, export.common_name)

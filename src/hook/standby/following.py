@@ -23,7 +23,6 @@ def follow_primary(model: ops.Model, node: PreparedNode, backups: Backups) -> st
     """Configure the keeper to follow the primary. Return what blocks the standby, or ""."""
     if node.ready and not node.root.path.is_dir():
         node.root.ensure()  # The keeper's sandbox can write there only if it exists at its start.
-    _record_role(node.peers, export.followed_folder(node.peers))
     try:
         found = export.read(model, node)
     except export.ExportError as error:  # The keeper continues with the previous export.
@@ -33,7 +32,7 @@ def follow_primary(model: ops.Model, node: PreparedNode, backups: Backups) -> st
     primary = found.primary
     _record_role(node.peers, primary.folder)
 
-    if export.followed_folder(node.peers):  # No mirror may exist before the role is stored.
+    if node.peers.role_record().primary:  # No mirror may exist before the role is stored.
         credentials.write(primary)
     elif disks := [unit.name for unit in node.peers.units() if unit.token]:
         return f"{disks[0]} has the data of a cluster. Remove that unit, or reset {export.OPTION}"
@@ -49,5 +48,5 @@ def follow_primary(model: ops.Model, node: PreparedNode, backups: Backups) -> st
 
 def _record_role(peers: Peers, folder: str) -> None:
     """On the leader, store the role, unless attached disks give the application its own data."""
-    if folder and peers.is_leader() and not any(unit.token for unit in peers.units()):
+    if peers.is_leader() and not any(unit.token for unit in peers.units()):
         peers.set_role_record(peers.role_record().follow(folder))

@@ -25,11 +25,7 @@ def record_export(model: ops.Model, node: Node, folder: str) -> Export:
     """On the leader, return the complete, current export. Give it a new number if it changed."""
     current = export.build(model, node, folder)
     state = node.peers.state()
-    record = node.peers.role_record()
-    if not record.folders and (earlier := node.peers.secret(export.OLD_SECRET)):
-        # An earlier charm revision made this export, maybe before `cluster-name` changed.
-        record = record.export(export.Export.from_text(earlier["export"]).folder)
-    node.peers.set_role_record(record.export(folder))
+    node.peers.set_role_record(node.peers.role_record().export(folder))
     sequence = int(state.get(SEQUENCE_KEY, 0))
     if not sequence or state.get(EXPORT_KEY) != current.fingerprint:
         # The time also puts the number above any that Juju has lost, such as in its own restore.

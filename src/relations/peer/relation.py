@@ -53,6 +53,8 @@ _CAS_FINGERPRINT = "authorities-mark"
 _ROTATIONS = "rotations"
 _KEYS_FINGERPRINT = "backup-keys-mark"
 _RESTART_REQUEST = "restart-request"
+_FORMAT = "format"
+_CURRENT_FORMAT = "2.1"  # the last release that gave `hook.migration.records` a step
 _SOURCE = "etcd-source"
 BUNDLED, PACKAGE = "bundled", "package"  # the sources of etcd
 
@@ -128,9 +130,6 @@ class Peers:
 
         All the data that the cluster has had since then descends from the restored data.
         """
-        committed = self.generation()
-        if committed is not None and committed.confirmed and committed.source is Source.BACKUP:
-            return committed  # Earlier charm revisions did not write the `restored` key.
         return self._read_record("restored", schema.decode_generation)
 
     def set_generation(self, record: Generation) -> bool:
@@ -199,6 +198,17 @@ class Peers:
         """Make the bundled releases the cluster's default source. Leader only."""
         return self.set_state(_SOURCE, BUNDLED)
 
+    def has_current_format(self) -> bool:
+        """Return whether the records were created in today's format, or converted to it.
+
+        An application without CAs has no records yet.
+        """
+        return self.state().get(_FORMAT) == _CURRENT_FORMAT or not self.authorities_fingerprint()
+
+    def mark_format_current(self) -> None:
+        """Record that no record awaits its conversion. Leader only."""
+        self.set_state(_FORMAT, _CURRENT_FORMAT)
+
     def state(self) -> dict[str, str]:
         """Return the leader's small values, which share the application databag's key `state`."""
         return schema.decode_strings(self._bags.get_app("state"), "The application's state")
@@ -262,6 +272,7 @@ class Peers:
             self.set_secret(AUTHORITIES, authorities.to_secret())
         if not self.authorities_fingerprint():
             self.follow_bundled()
+            self.mark_format_current()
         self._publish_ca_state(authorities)
         return authorities
 

@@ -186,7 +186,6 @@ _UNIT = codec.Codec(
         "sha256": codec.Form(re.compile(r"[0-9a-f]{64}")),
         **_RELEASES,
     },
-    # Store these fields under their old names, because earlier charm revisions read those names.
     names={
         "registered_peer_url": "listed",
         "last_started": "begun",

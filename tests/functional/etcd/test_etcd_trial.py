@@ -13,7 +13,7 @@ from etcd.datadir.root import DataRoot
 from etcd.server import config as etcd_config
 from etcd.server import config_check, service
 from hook.context import configurator
-from hook.lifecycle import migration
+from hook.migration import machine_state
 from support.any_record import replace
 
 
@@ -119,7 +119,7 @@ def test_ports_of_running_etcd_are_accepted_even_if_not_recorded(cluster, tmp_pa
     node = cluster.bootstrap(1).nodes[0]
     assert "another program" in config_check.find_problem(node.config, tmp_path / "trial")
     monkeypatch.setattr(service, "pids", lambda: [node.process.pid])
-    migration.record_listening_urls()
+    machine_state.record_listening_urls()
     assert etcd_config.listening_urls() == {node.client_url, node.peer_url}
     assert config_check.find_problem(node.config, tmp_path / "trial") == ""
     with socket.create_server(("127.0.0.1", 0)) as other:

@@ -19,11 +19,9 @@ def refresh_unit(cluster: Cluster, unit: str, charm: pathlib.Path) -> None:
     )
 
 
-def released_with_current_options(
-    current: pathlib.Path, folder: pathlib.Path, commit: str = "f747e0ea"
-) -> pathlib.Path:
-    """Return a release with today's `config.yaml`, which `refresh_unit` cannot replace."""
-    released = released_charms.pack(commit, current)
+def released_with_current_options(current: pathlib.Path, folder: pathlib.Path) -> pathlib.Path:
+    """Return the last release with today's `config.yaml`, which `refresh_unit` cannot replace."""
+    released = released_charms.pack(released_charms.RELEASED[-1], current)
     target = folder / "released.charm"
     with (
         zipfile.ZipFile(released) as old,

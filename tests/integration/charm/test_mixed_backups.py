@@ -1,4 +1,4 @@
-"""Keepers of release 1.2 and of this revision take turns with the same backups and archive."""
+"""Keepers of the last release and of this revision share the same backups and archive."""
 
 import json
 import time
@@ -17,6 +17,7 @@ from backup.catalog.manifest import Manifest
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(2400)]
 
 PRIMARY, SECONDARY = f"{bucket.FOLDER}/shop", f"{COPIES}/shop"
+KEEPER_PID = "systemctl show etcd-keeper --property=MainPID --value"
 OPTIONS = {
     "cluster-name": "shop",
     "backup-interval": "20s",
@@ -112,21 +113,20 @@ def check_readable(cluster: Cluster, reader: str, writer: str, backup: str) -> N
 
 def test_old_and_new_keepers_continue_each_others_backups(juju, etcd_charm, tmp_path):
     _, address = bucket.serve(juju)
-    released = released_with_current_options(etcd_charm, tmp_path, "68350faf")
+    released = released_with_current_options(etcd_charm, tmp_path)
     juju.deploy(released, "etcd", num_units=2, config=OPTIONS)
     bucket.use(juju, address)
     cluster = Cluster(juju).wait_healthy(2, timeout=600)
     new = cluster.leader()
     (old,) = cluster.units().keys() - {new}
     elect(cluster, old, new)
-    old_revision = put_and_archive(cluster, "stored", "by release 1.2")
+    old_revision = put_and_archive(cluster, "stored", "by the last release")
     # Later backups then lack that revision, so a restore has to replay the archive.
     cluster.etcdctl(old, f"compact {put_and_archive(cluster, 'stored', 'later')}")
     eventually(lambda: read_manifests(cluster, SECONDARY), timeout=240, every=5)
 
     refresh_unit(cluster, new, etcd_charm)
     cluster.shell(new, "systemctl restart etcd-keeper")
-    eventually(lambda: "listed_at" in read_status(cluster, new))  # Release 1.2 has no such key.
     pinned, complaints = set(), set()
     for elected, other in ((new, old), (old, new)):
         elect(cluster, elected, other)
@@ -134,12 +134,12 @@ def test_old_and_new_keepers_continue_each_others_backups(juju, etcd_charm, tmp_
         check_readable(cluster, other, elected, backup)
         pinned.add(backup)
         complaints |= found
-    assert "listed_at" not in read_status(cluster, old)
+    old_keeper = cluster.shell(old, KEEPER_PID).strip()
     cluster.wait_healthy(2)
 
     released_charms.refresh(cluster, etcd_charm)
     released_charms.check_refreshed(cluster)
-    eventually(lambda: "listed_at" in read_status(cluster, old))
+    eventually(lambda: cluster.shell(old, KEEPER_PID).strip() not in ("0", old_keeper))
     archives.goes_on(cluster)
     put_and_archive(cluster, "stored", "after the refresh")
     complaints |= find_complaints(cluster, old, new)
@@ -148,6 +148,6 @@ def test_old_and_new_keepers_continue_each_others_backups(juju, etcd_charm, tmp_
     restore(cluster, time="latest")
     cluster.wait_healthy(2, timeout=400)
     assert cluster.get("stored") == "after the refresh"
-    snapshots.restore_and_expect(cluster, "stored", "by release 1.2", revision=old_revision)
+    snapshots.restore_and_expect(cluster, "stored", "by the last release", revision=old_revision)
     assert not complaints
     assert not cluster.failed_hooks()

@@ -12,7 +12,7 @@ from ops import testing
 
 from backup import keeper_files
 from backup.catalog import signing
-from hook.lifecycle import migration
+from hook.migration import keeper_inputs
 from machine import processes
 from machine.codec import Codec
 from machine.state_file import StateFile
@@ -84,5 +84,5 @@ def migrate(monkeypatch: pytest.MonkeyPatch, folder: pathlib.Path) -> keeper_fil
     """Return the inputs that `upgrade-charm` derives from the files in `folder`."""
     state_files.redirect(monkeypatch, folder, keeper_files.INPUTS, keeper_files.SECRETS)
     monkeypatch.setattr(processes, "run_tool", lambda _: None)
-    migration.merge_keeper_files()
+    keeper_inputs.merge_keeper_files()
     return keeper_files.INPUTS.load()

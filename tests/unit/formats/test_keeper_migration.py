@@ -12,7 +12,8 @@ import pytest
 
 from backup import keeper_files
 from backup.keeper_files import INPUTS, SECRETS
-from hook.lifecycle import migration, removal
+from hook.lifecycle import removal
+from hook.migration import keeper_inputs
 from machine import files, processes
 from support import state_files
 from unit.formats.stored_samples import SAMPLES, assert_kept, load, migrate, rewrite, samples
@@ -101,7 +102,7 @@ def test_keeper_waits_until_an_old_file_is_migrated(path):
 
 
 def test_secrets_stay_in_the_file_that_only_root_reads(machine):
-    migration.merge_keeper_files()
+    keeper_inputs.merge_keeper_files()
     stored = SECRETS.load()
     assert SECRETS.path.stat().st_mode & 0o777 == 0o600
     for secret in (stored.keys.keys[0].value, json.dumps(stored.remote.config)):
@@ -110,9 +111,9 @@ def test_secrets_stay_in_the_file_that_only_root_reads(machine):
 
 
 def test_second_migration_does_nothing(machine):
-    migration.merge_keeper_files()
+    keeper_inputs.merge_keeper_files()
     migrated = read_folder()
-    migration.merge_keeper_files()
+    keeper_inputs.merge_keeper_files()
     assert read_folder() == migrated
     assert machine == [["systemctl", "try-restart", "etcd-keeper.service"]]
 
@@ -120,7 +121,7 @@ def test_second_migration_does_nothing(machine):
 @pytest.mark.parametrize("steps", range(14))
 def test_killed_migration_is_completed(machine, tmp_path, monkeypatch, steps):
     """The steps are two writes, the keeper's restart and eleven deletions."""
-    migration.merge_keeper_files()
+    keeper_inputs.merge_keeper_files()
     expected = read_folder()
     SECRETS.remove()
     install(SAMPLES / "68350faf", tmp_path)
@@ -137,8 +138,8 @@ def test_killed_migration_is_completed(machine, tmp_path, monkeypatch, steps):
     with monkeypatch.context() as patch, pytest.raises(SystemExit):
         for owner, name in ((files, "write"), (processes, "run_tool"), (pathlib.Path, "unlink")):
             patch.setattr(owner, name, limit(getattr(owner, name)))
-        migration.merge_keeper_files()
-    migration.merge_keeper_files()
+        keeper_inputs.merge_keeper_files()
+    keeper_inputs.merge_keeper_files()
     assert read_folder() == expected
 
 
@@ -152,14 +153,14 @@ def test_unreadable_file_is_not_given_up(machine, monkeypatch):
 
     with monkeypatch.context() as patch, pytest.raises(OSError):
         patch.setattr(pathlib.Path, "read_bytes", fail)
-        migration.merge_keeper_files()
+        keeper_inputs.merge_keeper_files()
     assert read_folder() == before
     assert {INPUTS.path.with_name(name) for name in before} <= set(removal.paths_to_remove())
 
 
 def test_damaged_keys_never_allow_unsigned_backups(machine, tmp_path):
     (tmp_path / "backup-keys.json").write_text("[{")
-    migration.merge_keeper_files()
+    keeper_inputs.merge_keeper_files()
     assert SECRETS.load().remote
     config = msgspec.structs.replace(INPUTS.load().config, secrets=str(SECRETS))
     with pytest.raises(keeper_files.RemoteError):
@@ -167,10 +168,10 @@ def test_damaged_keys_never_allow_unsigned_backups(machine, tmp_path):
 
 
 def test_damaged_inputs_do_not_cost_the_secrets(machine):
-    migration.merge_keeper_files()
+    keeper_inputs.merge_keeper_files()
     before = SECRETS.load()
     INPUTS.path.write_text("{")
-    migration.merge_keeper_files()
+    keeper_inputs.merge_keeper_files()
     assert SECRETS.load() == before
 
 

@@ -8,27 +8,21 @@ from __future__ import annotations
 import json
 import pathlib
 import shutil
-import types
 
 import msgspec
-from ops import testing
 
-from backup import keeper_files
 from backup.standby import credentials, updates
 from backup.standby import status as standby_status
 from backup.standby.documents import Documents
 from backup.standby.mirror import Mirror, is_needed
 from cluster.model.mode import Stage
-from hook.standby import export, publishing
-from relations.peer.relation import Peers
+from hook.standby import export
 from support import memory_store
-from support.any_record import replace
 from unit.formats.stored_samples import (
     assert_kept,
     keys_beside,
     load,
     migrate,
-    run_hook,
     samples,
 )
 
@@ -45,14 +39,6 @@ def test_stored_primary_is_read_back(path):
     primary = credentials.parse(path.read_text())
     assert_kept(path.read_text(), primary.to_json())
     assert primary.keys == keys_beside(path)
-
-
-@samples("standby-primary.json")
-def test_standby_without_role_record_keeps_its_primary(path):
-    keeper_files.update(keeper_files.SECRETS, primary=path.read_text())
-    state = testing.State(relations=[testing.PeerRelation("cluster")])
-    folder, _ = run_hook(state, lambda c: export.followed_folder(Peers(c)))
-    assert folder == load(path)["folder"]
 
 
 @samples("standby-primary.json")
@@ -82,26 +68,6 @@ def test_stored_mirror_yields_its_snapshot(path, tmp_path):
     shutil.copytree(path, tmp_path / path.name, ignore=shutil.ignore_patterns("*.seg"))
     assert Mirror(tmp_path).build(tmp_path / "built")[0].revision == 77
     assert (tmp_path / "built").read_bytes() == b"PLACEHOLDER\n"
-
-
-@samples("secret-standby-export.json")
-def test_primary_keeps_the_folder_of_its_stored_export(path, monkeypatch):
-    """The standby still follows that folder if the primary now backs up to another."""
-
-    def record(charm):
-        peers = Peers(charm)
-        publishing.record_export(charm.model, types.SimpleNamespace(peers=peers), "renamed")
-        return peers.role_record().folders
-
-    released = export.Export.from_text(EXPORT.read_text())
-    monkeypatch.setattr(export, "build", lambda *_: replace(released, folder="renamed"))
-    content = dict.fromkeys(load(path), EXPORT.read_text())
-    secret = testing.Secret(content, label=path.stem.removeprefix("secret-"), owner="app")
-    app = load(path.with_name("databag-cluster-app.json"))
-    app.pop("role", None)  # With a role record, the folder need not come from the export.
-    relation = testing.PeerRelation("cluster", local_app_data=app)
-    folders, _ = run_hook(testing.State(relations=[relation], secrets=[secret]), record)
-    assert folders == (released.folder, "renamed")
 
 
 @samples("update.bin")

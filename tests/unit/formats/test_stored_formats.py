@@ -48,7 +48,9 @@ from hook.context import (
     progress_file,
     repair_log,
 )
-from hook.lifecycle import admin_command, machine_owner, migration
+from hook.lifecycle import admin_command, machine_owner
+from hook.migration import options as old_options
+from hook.migration import pending
 from hook.reconcile import fast_path, load_balancer
 from hook.standby import export
 from keeper.maintenance import store as maintenance_store
@@ -343,7 +345,8 @@ PLAIN_KEYS = {
     backups_manager: "authentication backup-folder standby-export standby-sequence"
     " local-snapshots",
     client_endpoints: "client-urls",
-    config_rollout: "options refused-options refused-options-by",
+    config_rollout: "refused-options refused-options-by",
+    pending: "options",
     load_balancer: "load-balancer drained covers drains client-ip",
     repair_log: "repairs",
 }
@@ -515,7 +518,7 @@ def test_stored_agreed_and_rejected_options_are_read_back(commit, monkeypatch, t
     agreed = json.loads(json.loads(app["state"])["options"])
     rejected = {**agreed, "max-txn-ops": 600}
     state = testing.State(relations=[testing.PeerRelation("cluster", local_app_data=app)])
-    run_hook(state, lambda c: migration.convert_options(Peers(c), rejected))
+    run_hook(state, lambda c: old_options.convert_options(Peers(c), rejected))
     used, _ = run_hook(state, lambda c: config_rollout.read_settings(rejected, Peers(c), "etcd"))
     assert used.raw.items() >= agreed.items()  # Newer options are added with their defaults.
     assert used.rejected.max_txn_ops == 600

@@ -148,7 +148,7 @@ def test_largest_export_fits_in_a_juju_secret(primary):
     primary.peers.rotate("client")
     primary.finish_takeover(CA.create("old"))
     serials = {f"1{secrets.token_hex(19)}": 4_000_000_000 for _ in range(2000)}
-    operator_clients.add_revoked_serials(primary.node, serials)
+    operator_clients.add_revoked_serials(primary.node.peers, serials)
     record.write_passwords(primary.peers, {f"u{n}": secrets.token_hex() for n in range(500)})
     current = primary.current()
     current = replace(current, keys=aged(current.keys, 20))

@@ -155,7 +155,7 @@ OTHER_FILES = {
     "what the start script writes": "service.needs_restart",
     "data, archives and reports": "dry_run._copy recorder.put unpacker._scan_zip"
     " diff.create_private report_sections ownership.may_hold_data mirror._replay",
-    "the conversion of old files": "migration._read_old migration.record_listening_urls",
+    "the conversion of old files": "keeper_inputs._read_old machine_state.record_listening_urls",
     "locks": "hook_lock drain.collect_requests drain._open_request",
     "declared, but appended to": "journal.append",
 }

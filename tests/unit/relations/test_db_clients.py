@@ -17,6 +17,7 @@ from cluster.model.rotation_record import RotationStage
 from cluster.model.view import Member
 from etcd.server import service
 from hook.certificates import cutoffs, db_clients
+from hook.migration import pending, records
 from relations import db
 from relations.peer.relation import Peers
 from support.any_record import replace
@@ -50,7 +51,9 @@ class Unit:
         self.members: tuple[Member, ...] | None = None
         self.sans: tuple[str, ...] = ()
 
-    def hook(self, *, leader: bool = True, started: bool = True) -> dict[int, dict[str, str]]:
+    def hook(
+        self, *, leader: bool = True, started: bool = True, is_refresh: bool = False
+    ) -> dict[int, dict[str, str]]:
         """Run one hook, and return this unit's databag on each `db` relation."""
         state = testing.State(
             leader=leader,
@@ -69,6 +72,8 @@ class Unit:
                     load=lambda _: types.SimpleNamespace(sans=self.sans)
                 ),
             )
+            if is_refresh or pending.has_old_records(node.peers):
+                records.convert_records(node.peers)
             db_clients.publish_cross_model_addresses(node, db.Db(charm).cross_model_addresses())
             db_clients.publish(node, db.Db(charm), leader=leader)
             self.revoked = set(revocation.parse_revoked_serials(node.peers.revoked()))
@@ -207,15 +212,6 @@ def test_removal_revokes_renewed_certificates(unit, monkeypatch):
     assert len(unit.revoked) == 3
 
 
-def test_renewal_record_is_readable_by_leader_of_earlier_revision(unit, monkeypatch):
-    """A leader of an earlier revision revokes every entry whose key is not a relation ID."""
-    unit.hook()
-    monkeypatch.setattr(db_clients, "RENEW_BELOW", db_clients.DAYS + 1)
-    unit.hook()
-    state = json.loads(unit._peers.local_app_data["state"])
-    assert json.loads(state["consumers"])["given"].keys() == {"12"}
-
-
 def test_departing_leader_revokes_nothing(unit, juju):
     unit.hook()
     juju.goals["etcd/0"] = "dying"
@@ -224,19 +220,26 @@ def test_departing_leader_revokes_nothing(unit, juju):
     assert unit.revoked == set()
 
 
-def test_shared_certificate_is_revoked_after_grace_period(unit, monkeypatch):
+@pytest.mark.parametrize("counted_for", [None, 3600])
+def test_shared_certificate_is_revoked_after_grace_period(unit, monkeypatch, counted_for):
+    """`counted_for` is the part of the grace that has passed under a release from 0.2 to 2.0."""
     pair = cluster_cas().client.sign("client", (), Usage.CLIENT)
     content = {"client-cert": pair.cert.decode(), "client-key": pair.key.decode()}
     unit.secrets.append(testing.Secret(content, owner="app", label=db_clients.CREDENTIALS))
-    shared = certificate.parse(pair.cert, cluster_cas().client.ca).serial
-    assert serial(unit.hook()[12]) != shared
-    unit.hook()
-    assert unit.revoked == set()
-    later = time.time() + db_clients.SHARED_GRACE + 5
-    monkeypatch.setattr(db_clients.time, "time", lambda: later)
-    published = unit.hook()[12]
-    assert unit.revoked == {shared}
-    assert unit.hook()[12] == published
+    shared = certificate.parse(pair.cert, cluster_cas().client.ca)
+    now = int(time.time())
+    if counted_for:
+        entry = [shared.serial, int(shared.not_after), now - counted_for]
+        state = {"consumers": json.dumps({"given": {"shared": entry}})}
+        unit._peers = replace(unit._peers, local_app_data={"state": json.dumps(state)})
+    published = unit.hook(is_refresh=True)[12]
+    assert serial(published) != shared.serial
+    ends = now + records.SHARED_GRACE - (counted_for or 0)
+    for at, revoked in ((ends - 60, set()), (ends + 60, {shared.serial})):
+        monkeypatch.setattr(time, "time", lambda at=at: at)
+        assert unit.hook()[12] == published
+        assert unit.revoked == revoked
+    assert pending.SHARED_CERTIFICATE not in unit._peers.local_app_data["state"]
 
 
 def test_replaced_ca_triggers_new_certificate(unit):

@@ -73,7 +73,7 @@ def test_issued_certificates_can_be_revoked(run_hook):
     job = next(each for each in issued if each.name == "backup-job")
     spelled = f"0{job.serial}".upper()
     assert run_hook(lambda node: operator_clients.revoke_certificates(node, spelled, "")) == (job,)
-    assert job.serial in run_hook(operator_clients.revoked_serials)
+    assert job.serial in run_hook(lambda node: operator_clients.revoked_serials(node.peers))
     revoked = run_hook(lambda node: operator_clients.revoke_certificates(node, "", "operator"))
     assert {each.name for each in revoked} == {"operator"}
     assert len(revoked) == 2

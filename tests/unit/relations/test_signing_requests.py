@@ -14,7 +14,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from ops import testing
 
-from hook.lifecycle import migration
+from hook.migration import machine_state
 from relations import certificates
 from support.any_record import replace
 from tls import certificate, csr
@@ -267,7 +267,9 @@ def test_request_of_earlier_revision_is_kept_only_if_signed(juju, tmp_path, monk
     responses = {"certificates": json.dumps([AUTHORITY.respond(old.csr)] if signed else [])}
     state = testing.State(relations=[testing.Relation("certificates", remote_app_data=responses)])
     with juju.hook(state) as charm:
-        migration.keep_signed_request(certificates.Certificates(charm).has_signed, lambda: "rsa")
+        machine_state.keep_signed_request(
+            certificates.Certificates(charm).has_signed, lambda: "rsa"
+        )
     request = csr.Requests(path).ensure(NAME, SANS)
     renewed = csr.Requests(path).ensure(NAME, SANS, old.key)
     assert (request == old) is signed

@@ -10,8 +10,8 @@ from ops import testing
 
 from hook.access import record
 from hook.context.settings import Settings
+from hook.migration import records
 from relations.peer.relation import Peers
-from relations.peer.schema import PeerError
 from tls.ca import CA, ClusterCAs
 
 # The first release gave both CA names the same suffix. Later releases give each its own.
@@ -39,10 +39,6 @@ def state(cas, recorded):
 )
 def test_first_release_is_recognised(juju, cas, recorded, expected):
     with juju.hook(state(cas, recorded)) as charm:
+        records.convert_records(Peers(charm))
         node = types.SimpleNamespace(peers=Peers(charm), settings=Settings(), external_ca=True)
         assert record.may_have_unrecorded(node) is expected
-
-
-def test_missing_secret_is_an_error(juju):
-    with juju.hook(state(None, {})) as charm, pytest.raises(PeerError):
-        record.original_name(Peers(charm))

@@ -182,19 +182,6 @@ def test_rejection_is_withdrawn_whatever_its_wording(application):
     assert application.state.keys() == {config_rollout.IN_FORCE}
 
 
-@pytest.mark.parametrize("leftover", [{}, {config_rollout.REFUSED_BY: "0123456789abcdef etcd/2"}])
-@pytest.mark.parametrize(("unit", "stays"), [("etcd/1", False), ("etcd/9", True)])
-def test_rejection_recorded_by_earlier_revision_is_read(application, leftover, unit, stays):
-    application.raw["max-txn-ops"] = 500
-    wanted = strict_options.parse(application.raw).fingerprint
-    application.state |= {
-        config_rollout.REFUSED: f"{wanted} too much (really) ({unit})",
-        **leftover,
-    }
-    application.all_agree()
-    assert (config_rollout.REFUSED in application.state) is stays
-
-
 def test_number_without_unit_never_becomes_the_agreed_value(application):
     application.raw["archive-retention"] = "7"
     for _ in range(2):

@@ -19,7 +19,7 @@ from hook.backups import related_remote
 from hook.backups.manager import Backups
 from hook.context import config_rollout, resolution, settings
 from hook.context.settings import Settings
-from hook.lifecycle import migration
+from hook.migration import options as old_options
 from keeper import left_folder
 from machine import systemd
 from support import fake_unit, strict_options
@@ -74,7 +74,7 @@ def refresh(record: dict, monkeypatch, tmp_path: pathlib.Path, *, before_2_0: bo
     (old_file := tmp_path / "mode.json").touch()
     monkeypatch.setattr(keeper_files, "list_old_paths", lambda: [old_file] * before_2_0)
     peers = fake_unit.Peers(app_state={"options": json.dumps(DEFAULTS | record)})
-    migration.convert_options(peers, DEFAULTS | record)
+    old_options.convert_options(peers, DEFAULTS | record)
     return config_rollout.parse_record(config_rollout.CONVERTED.read())
 
 

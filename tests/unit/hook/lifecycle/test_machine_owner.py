@@ -498,7 +498,7 @@ def test_removal_covers_every_systemd_unit():
     found = {
         word
         for source in (pathlib.Path(charm.__file__).parent).rglob("*.py")
-        if source.name != "migration.py"  # It names only units that it removes itself.
+        if source.parent.name != "migration"  # It names only units that it removes itself.
         for word in source.read_text().split('"')[1::2]
         if re.fullmatch(r"etcd[a-z-]*\.(service|path|timer|socket)", word)
     }

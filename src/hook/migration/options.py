@@ -1,4 +1,4 @@
-"""Converts the record of the options that releases up to 2.0 kept. No I/O.
+"""Converts the record of the options that releases up to 2.0 kept.
 
 That record has the texts as the operator typed them, and releases read some texts differently. The
 conversion writes each in a spelling that has one meaning: the meaning that it had in force.
@@ -6,10 +6,14 @@ conversion writes each in a spelling that has one meaning: the meaning that it h
 
 from __future__ import annotations
 
+import json
 import re
 
 from backup import schedule
+from hook.context import config_rollout
 from hook.context.settings import BY_NAME
+from hook.migration import pending
+from relations.peer.relation import Peers
 from values import cron, durations
 from values.options import Raw, Value
 
@@ -19,7 +23,15 @@ _ADDED_LATER: Raw = {"extra-settings": "", "lease-checkpoints": False}
 """The options of etcd that the first records lack. They had their defaults."""
 
 
-def convert(record: Raw, given: Raw, *, before_2_0: bool) -> Raw:
+def convert_options(peers: Peers, given: Raw) -> None:
+    """Keep the converted record on this machine, for use until the leader has stored it."""
+    if pending.has_old_options(peers):
+        record = config_rollout.parse_record(peers.state()[pending.OLD_OPTIONS])
+        converted = _convert(record, given, before_2_0=pending.has_old_keeper_files())
+        config_rollout.CONVERTED.write(json.dumps(converted))
+
+
+def _convert(record: Raw, given: Raw, *, before_2_0: bool) -> Raw:
     """Return the options that were in force, in canonical spelling.
 
     Args:

@@ -7,7 +7,7 @@ import pytest
 import errors
 from etcd.server import config as etcd_config
 from etcd.server import hiding, service
-from hook.lifecycle import migration
+from hook.migration import keeper_inputs, machine_state, procedure
 from machine import apt, files, processes, procfs, systemd
 from support import fake_unit
 
@@ -17,7 +17,7 @@ def link(tmp_path, monkeypatch):
     """Return the link to the certificate of a member that is hidden, and whose helper is dead."""
     monkeypatch.setattr(systemd, "SYSTEM_UNITS", tmp_path)
     monkeypatch.setattr(files, "MEMORY", tmp_path)
-    monkeypatch.setattr(migration, "_HIDING_LINK", tmp_path / "presented")
+    monkeypatch.setattr(machine_state, "_HIDING_LINK", tmp_path / "presented")
     monkeypatch.setattr(processes, "run_tool", lambda _: None)
     monkeypatch.setattr(systemd, "systemctl", lambda *_: None)
     monkeypatch.setattr(apt, "install", lambda *_: True)
@@ -33,7 +33,7 @@ def test_member_gets_its_certificate_back_even_without_a_firewall(link, monkeypa
         raise errors.ToolError("nft could not be run")
 
     monkeypatch.setattr(hiding, "refuse_connections", fail)
-    migration.remove_hiding_units()
+    machine_state.remove_hiding_units()
     assert list(link.parent.iterdir()) == [link] and link.readlink().name == "server"
 
 
@@ -41,7 +41,7 @@ def test_firewall_is_installed_before_it_takes_over(link, monkeypatch):
     steps = []
     monkeypatch.setattr(apt, "install", steps.append)
     monkeypatch.setattr(hiding, "refuse_connections", lambda: steps.append("refuse"))
-    migration.remove_hiding_units()
+    machine_state.remove_hiding_units()
     assert steps == ["nftables", "refuse"]
 
 
@@ -51,7 +51,7 @@ def test_firewall_takes_over_only_a_hidden_member(link, monkeypatch, is_hidden):
     monkeypatch.setattr(hiding, "refuse_connections", lambda: presented.append(link.readlink()))
     if not is_hidden:
         link.with_suffix(".next").replace(link)
-    migration.remove_hiding_units()
+    machine_state.remove_hiding_units()
     assert [each.name for each in presented] == (["peer"] if is_hidden else [])
 
 
@@ -67,7 +67,7 @@ def test_client_port_is_the_one_in_use(monkeypatch):
     sockets = {("127.0.0.1", 2379), ("fd00::1", 2379), ("fd00::1", 2380)}
     monkeypatch.setattr(service, "pids", lambda: [1234])
     monkeypatch.setattr(procfs, "listening_sockets", lambda _: sockets)
-    migration.record_listening_urls()
+    machine_state.record_listening_urls()
     assert etcd_config.client_port() == 2379
     assert "https://[fd00::1]:2380" in etcd_config.listening_urls()
 
@@ -75,7 +75,7 @@ def test_client_port_is_the_one_in_use(monkeypatch):
 @pytest.mark.usefixtures("_port_change_is_pending")
 def test_stopped_etcd_uses_configured_port(monkeypatch):
     monkeypatch.setattr(service, "pids", list)
-    migration.record_listening_urls()
+    machine_state.record_listening_urls()
     assert etcd_config.client_port() == 12379
     assert etcd_config.listening_urls() == frozenset()
 
@@ -85,8 +85,8 @@ def test_failed_step_does_not_stop_the_others(monkeypatch):
         raise OSError("no space left")
 
     done = []
-    monkeypatch.setattr(migration, "merge_keeper_files", fail)
+    monkeypatch.setattr(keeper_inputs, "merge_keeper_files", fail)
     for name in ("record_listening_urls", "remove_hiding_units", "keep_signed_request"):
-        monkeypatch.setattr(migration, name, lambda *_: done.append(True))
-    migration.run(fake_unit.Peers(), {}, bool, str)
+        monkeypatch.setattr(machine_state, name, lambda *_: done.append(True))
+    procedure.convert_machine(fake_unit.Peers(), {}, bool, str)
     assert len(done) == 3
