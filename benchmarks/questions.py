@@ -154,7 +154,7 @@ def _prepare(cluster: Cluster) -> int:
     )
     for command in ("put /gone/a 1", "put /gone/b 2", "del --prefix /gone/", "put /later 3"):
         cluster.etcdctl(_UNIT, command)
-    eventually(lambda: "/later" in cluster.shell(_UNIT, "etcd-admin history /later"), 300)
+    eventually(lambda: "| /later" in cluster.shell(_UNIT, "etcd-admin history /later"), 300)
     cluster.wait_healthy(1)
     # The keeper would prune and verify the week's filler.
     cluster.shell(_UNIT, "systemctl kill --signal=STOP etcd-keeper")

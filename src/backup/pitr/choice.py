@@ -20,6 +20,7 @@ from backup.pitr import auth_history, recovery_points
 from backup.pitr.auth_history import AuthTarget
 from backup.pitr.recovery_points import RebuildPlan, RecoveryPointError, RecoveryPoints
 from backup.remote.encryption import Encryption
+from cluster.model import versions
 
 
 class Newest(msgspec.Struct, frozen=True):
@@ -116,6 +117,22 @@ def is_uncompared(backup: Manifest) -> bool:
     return backup.verified_at is None or backup.compared is False
 
 
+def find_storage_version(points: RecoveryPoints, plan: RebuildPlan) -> str:
+    """Return the version that the cluster's data had at the end of a plan, as the backups show."""
+    backups = points.trusted_backups(plan.base.cluster_id)
+    later = (each for each in backups if plan.base.revision < each.revision <= plan.revision)
+    return max(later, key=lambda each: each.revision, default=plan.base).storage_version
+
+
+def _can_replace(other: Manifest, backup: Manifest) -> bool:
+    """Return whether a plan may start from `other` instead of `backup`.
+
+    The archive has no users or roles. And after a downgrade, etcd cannot read earlier backups.
+    """
+    needed, allowed = (versions.minor_of(each.storage_version) for each in (other, backup))
+    return needed <= allowed and auth_history.state_of(other) == auth_history.state_of(backup)
+
+
 def _plan_revision(points: RecoveryPoints, wanted: Revision) -> RebuildPlan:
     """Return the cheapest plan, unless a compared backup gives the same data instead."""
     plan = points.plan_rebuild(wanted.revision, wanted.cluster_id, wanted.auth)
@@ -123,8 +140,7 @@ def _plan_revision(points: RecoveryPoints, wanted: Revision) -> RebuildPlan:
     if not is_uncompared(base):
         return plan
     trusted = points.trusted_backups(base.cluster_id)  # A forgery can claim any comparison.
-    same = (m for m in trusted if auth_history.state_of(m) == auth_history.state_of(base))
-    compared = {m.id for m in same if not is_uncompared(m)}
+    compared = {m.id for m in trusted if _can_replace(m, base) and not is_uncompared(m)}
     if compared:
         checked = points.without({m.id for m in points.listing.manifests} - compared)
         with contextlib.suppress(RecoveryPointError):
@@ -186,7 +202,7 @@ def _plan_newest(points: RecoveryPoints, backups: list[Manifest]) -> RebuildPlan
     for base in (*compared[:1], *verified[:1]):
         if base is newest or (is_uncompared(base) and not is_uncompared(newest)):
             break
-        if auth_history.state_of(base) == auth_history.state_of(newest):
+        if _can_replace(base, newest):
             longer = recovery_points.segment_chain(segments, base.revision, revision)
             if (longer[-1].last if longer else base.revision) >= revision:
                 return structs.replace(plan, base=base, segments=longer)

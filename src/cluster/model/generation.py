@@ -174,6 +174,8 @@ class RemoteBackup(Snapshot, frozen=True, kw_only=True):
         owner_wrote_at: the Unix time at which the folder's owner had last written to it when the
             backup was chosen, or 0 if that was not recorded.
         automatic: `yes` if the charm chose to restore it, because all data was lost.
+        etcd_version: the storage version of the last backup up to `revision`, or "". It is later
+            than this backup's if the archive leads through an upgrade of etcd.
     """
 
     source: ClassVar[str] = "remote"
@@ -183,6 +185,7 @@ class RemoteBackup(Snapshot, frozen=True, kw_only=True):
     authentic: str = ""
     owner_wrote_at: int = 0
     automatic: str = ""
+    etcd_version: str = ""
 
     def to_point_in_time(self, **changes: Any) -> PointInTime:
         """Return a snapshot built from this backup, with these fields changed."""

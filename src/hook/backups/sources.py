@@ -225,6 +225,7 @@ class RestoreSources:
             cluster=f"{plan.base.cluster_id:x}",
             authentic="yes" if target.authentic(self._backups.keys) else "no",
             owner_wrote_at=0 if listing.primary_error else listing.last_written,
+            etcd_version=choice.find_storage_version(target.found, plan),
         )
         if plan.revision != plan.base.revision:
             digest = archive.chain_digest(plan.segments)

@@ -82,8 +82,10 @@ def release_for(node: Node, minor: versions.MinorVersion) -> str:
     return wanted if free and versions.minor_of(wanted) != versions.minor_of(active) else active
 
 
-def switch_for_snapshot(node: Node, path: pathlib.Path) -> None:
+def switch_for_snapshot(node: Node, path: pathlib.Path, at_least: str = "") -> None:
     """Make the result of `release_for` active. A damaged file is left for the caller to report.
+
+    `at_least` is the version that the cluster had, if the file was built from an earlier backup.
 
     Raises:
         errors.InstallError: the release is unusable.
@@ -91,7 +93,8 @@ def switch_for_snapshot(node: Node, path: pathlib.Path) -> None:
     from etcd.offline import snapshot  # Only a restore loads this.
 
     with contextlib.suppress(errors.SnapshotError):
-        staging.switch(release_for(node, snapshot.written_by(path)))
+        minor = max(snapshot.written_by(path), versions.minor_of(at_least))
+        staging.switch(release_for(node, minor))
 
 
 def no_unit_has_data(node: Node) -> bool:

@@ -104,7 +104,8 @@ def _open_snapshot(
             raise errors.DataError(
                 "the snapshot holds no keys. To empty the cluster, give allow-empty=true"
             )
-        installed_releases.switch_for_snapshot(node, path)
+        version = detail.etcd_version if isinstance(detail, RemoteBackup) else ""
+        installed_releases.switch_for_snapshot(node, path, version)
         snapshot.check_version(
             path,
             empty=installed_releases.no_unit_has_data(node),

@@ -72,6 +72,8 @@ def test_restore_takes_the_release_of_its_data_only_while_no_unit_has_any(tmp_pa
     snapshot.check_version(later)
     installed_releases.switch_for_snapshot(empty, usual)
     assert running() == DEFAULT
+    installed_releases.switch_for_snapshot(empty, usual, LATEST)
+    assert running() == LATEST, "the archive leads through an upgrade"
 
     standby_status.FILE.write(standby_status.StandbyStatus(etcd_version=LATEST))
     installed_releases.switch_for_snapshot(empty, usual)

@@ -10,7 +10,7 @@ import pytest
 
 from backup.catalog.listing import Listing
 from backup.pitr import recovery_points
-from backup.pitr.choice import Named, Newest, Revision, choose, find
+from backup.pitr.choice import Named, Newest, Revision, choose, find, find_storage_version
 from backup.pitr.recovery_points import RecoveryPointError, RecoveryPoints
 from support.any_record import replace
 from unit.backup.pitr.sample_archive import base, segment
@@ -141,3 +141,19 @@ def test_compared_backup_wins_if_the_archive_continues_it(wanted, checked):
 def test_backup_that_was_only_restored_does_not_replace_a_compared_one():
     confirmed = replace(NEW, verified_at=None, source_confirmed=True)
     assert choose(history(confirmed, replace(OLD, compared=False)), Newest()).base == confirmed
+
+
+@pytest.mark.parametrize("wanted", [Newest(), Revision(25)], ids=str)
+def test_plan_through_an_upgrade_keeps_the_later_version(wanted):
+    upgraded = replace(NEW, verified_at=None, storage_version="3.7.0")
+    points = history(upgraded, replace(OLD, storage_version="3.6.0"))
+    plan = choose(points, wanted)
+    assert (plan.base.id, find_storage_version(points, plan)) == (OLD.id, "3.7.0")
+    assert find_storage_version(points, choose(points, Revision(15))) == "3.6.0"
+
+
+@pytest.mark.parametrize("wanted", [Newest(), Revision(25)], ids=str)
+def test_backup_from_before_a_downgrade_replaces_no_later_one(wanted):
+    downgraded = replace(NEW, verified_at=None, storage_version="3.6.0")
+    points = history(downgraded, replace(OLD, storage_version="3.7.0"))
+    assert choose(points, wanted).base == downgraded
