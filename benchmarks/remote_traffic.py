@@ -17,7 +17,6 @@ from unittest import mock
 
 import archive_site
 import backup_parts as parts
-from msgspec import structs
 
 from backup.catalog import write_access
 from backup.catalog.owner import FolderOwner, Heartbeat
@@ -39,6 +38,7 @@ from keeper.backups.archive_watch import ArchiveWatch
 from keeper.backups.retention import ArchivePruner
 from keeper.standby import primary as primary_link
 from machine import processes, waiting
+from support.any_record import replace
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -94,7 +94,7 @@ class _Run:
             at = self._began - (number + 1) * load.interval
             old = archive.Segment(cluster, 2, 1, at - load.interval, at, digest)
             store.objects[f"{folder}/{old.signed(site.keys, at).name}"] = b"x", at
-        site.config = structs.replace(site.config, export_fingerprint="export" * load.standby)
+        site.config = replace(site.config, export_fingerprint="export" * load.standby)
         site.online.put("/first", "x")
         self._documents.write_notice(Notice("export", sequence=1))
         update = updates.Update(1, "export", site.keys, _INTERVAL, "", (), os.urandom(1000))
@@ -102,7 +102,7 @@ class _Run:
         site.catalog.write_owner(FolderOwner("etcd", "model", "uuid", f"{cluster:x}", "token"))
         self._oldest = site.back_up(verified=True)
         site.archiving.ensure(
-            structs.replace(site.config, archive_interval=0.01),
+            replace(site.config, archive_interval=0.01),
             Base.from_manifest(site.back_up(verified=True)),
         )
         self._archive_write()
@@ -128,13 +128,15 @@ class _Run:
     def primary_hour(self) -> _Cost:
         """Return the cost of one hour of archiving, backup, verification and pruning."""
         site, load, cost = self._site, self._load, _Cost()
-        catalog = site.config.catalog(site.remote, site.folder / "manifests")
+        catalog = site.config.storage.catalog(site.remote, site.folder / "manifests")
         listing, pruner = catalog.read(), ArchivePruner(self._journal)
 
         def prune(period: float) -> None:
-            config = structs.replace(site.config, archive_retention=period)
+            config = replace(site.config, archive_retention=period)
             pruner.prune(
-                config, assess(Stored(config.folder, listing), config.claimant), site.remote
+                config.storage,
+                assess(Stored(config.storage.folder, listing), config.claimant),
+                site.remote,
             )
 
         def back_up() -> None:
@@ -167,7 +169,7 @@ class _Run:
         """Add an hour of the primary's periodic checks. Each is done once and multiplied."""
         site, load, objects = self._site, self._load, self._store.objects
         site.archiving.close()  # Its uploads would be multiplied too.
-        catalog = site.config.catalog(site.remote, site.folder / "manifests")
+        catalog = site.config.storage.catalog(site.remote, site.folder / "manifests")
         beat = Heartbeat(time.time(), write_access.HEARTBEAT)
 
         def read() -> None:
@@ -180,7 +182,7 @@ class _Run:
         read()
         self._charge(cost, read, 30 + 12 * (_UNITS - 1))  # The elected unit lists most.
         folder = assess(
-            Stored(site.config.folder, catalog.read()),
+            Stored(site.config.storage.folder, catalog.read()),
             site.config.claimant,
             site.online.status().cluster_id,
         )

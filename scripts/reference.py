@@ -309,17 +309,26 @@ def _command_parsers(parser: argparse.ArgumentParser) -> list[argparse.ArgumentP
 
 def metrics() -> Iterator[str]:
     """Yield a table of the charm's metrics, rendered from a sample state that has all of them."""
-    from backup import archiver_status, keeper_files
+    from backup import archiver_status, keeper_files, keeper_status
     from backup.standby.status import StandbyStatus
     from keeper import metrics
     from keeper.monitor import Reachability
     from tls.deadline import Deadline
 
-    settings = {"remote": "x", "copy": "x", "archive_interval": 1.0, "certificates": {"peer": 0.0}}
-    config = keeper_files.Config("", "", (), "", "", "", "", 0, "", "", 1.0, "", **settings)
+    config = keeper_files.Config(
+        keeper_files.Identity("", ""),
+        keeper_files.Lineage(0, ""),
+        keeper_files.Connection((), "", "", "", ""),
+        keeper_files.Storage("", remote="x", copy="x"),
+        keeper_files.BackupOptions(1.0, "", archive_interval=1.0),
+        monitoring=keeper_files.Monitoring(certificates={"peer": 0.0}),
+    )
     seen = metrics.EtcdMetrics('etcd_server_version{server_version="3.6.0"} 1', 1, 0, {})
     sight = Reachability({"": True}, (), 1, 1)
-    status = keeper_files.Status(error="x", window_since=1.0)
+    status = keeper_status.Status(
+        scheduler=keeper_status.SchedulerStatus(error="x"),
+        archive=keeper_status.ArchiveStatus(window_since=1.0),
+    )
     archived = archiver_status.ArchiverStatus(at=1.0)
     text = metrics.render(
         config,

@@ -25,23 +25,26 @@ config = keeper_files.INPUTS.load().config
 _BACK_UP = """\
 from keeper import host
 from keeper.backups import verifier
-config = structs.replace(config, workdir="/var/lib/etcd/due", folder="due", interval=600)
-with worker.cluster_from_config(config).client() as client:
-    manifest = host.EtcdAccess().back_up(config, client, config.root())
-verifier.verify_backup(config, config.catalog(config.root()), manifest)
+storage = structs.replace(config.storage, folder="due")
+backups = structs.replace(config.backups, interval=600)
+workspace = keeper_files.Workspace("/var/lib/etcd/due")
+config = structs.replace(config, storage=storage, backups=backups, workspace=workspace)
+with worker.cluster_from_config(config.connection).client() as client:
+    manifest = host.EtcdAccess().back_up(config, client, storage.root())
+verifier.verify_backup(config, storage.catalog(storage.root()), manifest)
 """
 _LOCAL_SNAPSHOT = """\
 import shutil, time
 from keeper import local_snapshots
-config = structs.replace(config, remote="")
+config = structs.replace(config, storage=structs.replace(config.storage, remote=""))
 inputs = structs.replace(keeper_files.INPUTS.load(), optional_config=config)
 task = local_snapshots.LocalSnapshots(lambda: None)
-store = local_snapshots.LocalStore(config.data_root)
+store = local_snapshots.LocalStore(config.workspace.data_root)
 shutil.rmtree(store.path, ignore_errors=True)
 while not store.read():
     time.sleep(1)
     task.poll(inputs)
-    assert not (task.status and task.status.error), task.status
+    assert not (task.status and task.status.local_error), task.status
 shutil.rmtree(store.path)
 """
 

@@ -19,9 +19,11 @@ from backup import keeper_files, worker
 while True:
     interval = float(pathlib.Path("/tmp/due").read_text())
     config = keeper_files.INPUTS.load().config
-    config = structs.replace(config, workdir="/var/lib/etcd/due", interval=interval)
-    with worker.cluster_from_config(config).client() as client:
-        manifest = host.EtcdAccess().back_up(config, client, config.root())
+    backups = structs.replace(config.backups, interval=interval)
+    workspace = keeper_files.Workspace("/var/lib/etcd/due")
+    config = structs.replace(config, backups=backups, workspace=workspace)
+    with worker.cluster_from_config(config.connection).client() as client:
+        manifest = host.EtcdAccess().back_up(config, client, config.storage.root())
     pathlib.Path("/tmp/done").write_text(manifest.id)
 """
 KEEPER_PRIORITY = (

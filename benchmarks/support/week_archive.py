@@ -107,9 +107,9 @@ def main() -> None:
             for name in added:
                 del store.objects[name]
             config = keeper_files.INPUTS.read().config
-            first = config.catalog(store.remote).read().manifests[-1]
-            week = build(first, config.signing_keys(), int(REQUEST.read_text()))
-            added = {f"{config.folder}/{name}": each for name, each in week.items()}
+            first = config.storage.catalog(store.remote).read().manifests[-1]
+            week = build(first, config.storage.signing_keys(), int(REQUEST.read_text()))
+            added = {f"{config.storage.folder}/{name}": each for name, each in week.items()}
             store.objects.update(added)
             REQUEST.unlink()
 

@@ -80,18 +80,22 @@ class ArchiverStatus(msgspec.Struct, frozen=True):
         why = f": {self.error}" if self.error else ""
         return f"The archive of changes is {listing.format_duration(self.lag(now))} behind{why}"
 
-    def summary(self, now: float, backups: Status) -> str:
+    def summary(self, now: float, status: Status) -> str:
         """Return the summary of the archive for `health`, or "" if this unit does not archive.
 
-        `backups` is the keeper's status.
+        `status` is the keeper's status.
         """
         if not self.is_active(now):
             return ""
         behind = self.head - self.stored
         text = "the archive is not advancing" if self.error else "the archive has every change"
-        since = backups.window_since
-        verified = backups.archive_verified_at
-        if self.gap_end > backups.newest_revision or backups.has_hole or not backups.newest:
+        since = status.archive.window_since
+        verified = status.verification.archive_verified_at
+        if (
+            self.gap_end > status.backups.newest_revision
+            or status.has_hole
+            or not status.backups.newest
+        ):
             text = "the archive's newest changes cannot be restored until the next backup"
             since = 0.0
         elif behind > 0:
@@ -114,8 +118,8 @@ class ArchiverStatus(msgspec.Struct, frozen=True):
 
 def is_whole(status: Status, archiver: ArchiverStatus) -> bool:
     """Return whether the keeper has checked the archive, and no hole is known in it."""
-    has_gap = archiver.gap_end > status.newest_revision
-    return bool(status.checked_at) and not (status.has_hole or has_gap)
+    has_gap = archiver.gap_end > status.backups.newest_revision
+    return bool(status.archive.checked_at) and not (status.has_hole or has_gap)
 
 
 def seconds_at_risk(status: Status, archiver: ArchiverStatus, now: float) -> float:
@@ -125,13 +129,13 @@ def seconds_at_risk(status: Status, archiver: ArchiverStatus, now: float) -> flo
     no hole, the segments that the store has accepted since count too. Only the unit that runs the
     archiver checks the archive, so the other units count only the backups.
     """
-    if not status.newest:
+    if not status.backups.newest:
         return math.inf
-    times = [status.covered_at(now)]
+    times = [status.backups.covered_at(now)]
     if is_whole(status, archiver) and archiver.is_active(now):
         times.append(archiver.stored_until)
-    if status.verification_error:
-        times = [status.verified_at]
+    if status.verification.verification_error:
+        times = [status.verification.verified_at]
     covered = schedule.latest_past_time(times, now)
     return max(now - covered, 0.0) if covered else math.inf
 

@@ -26,7 +26,7 @@ from backup.catalog.owner import RetentionOptions
 from backup.catalog.repository import Catalog
 from backup.catalog.signing import Keys
 from backup.catalog.write_access import Claimant
-from backup.keeper_status import Status
+from backup.keeper_status import FolderStatus
 from backup.remote import error_map, rclone
 from backup.remote.error_map import RemoteError
 from backup.remote.settings import RemoteSettings
@@ -76,9 +76,9 @@ _RELOAD_TIMEOUT = 120.0  # seconds within which a running keeper reads a new con
 
 
 MIRROR_FOLDER = "standby"
-"""The folder in `Config.workdir` that holds a standby's mirror."""
+"""The folder in `Workspace.workdir` that holds a standby's mirror."""
 DEFAULT_MEMORY = 1 << 30
-"""The default of `Config.memory`, in bytes."""
+"""The default of `Workspace.memory`, in bytes."""
 
 
 class Secrets(records.Redacted, frozen=True):
@@ -128,116 +128,93 @@ SECRETS = StateFile(
 )
 
 
-class Config(msgspec.Struct, frozen=True):
-    """The configuration of this unit's keeper. It contains no secrets.
+class Identity(msgspec.Struct, frozen=True):
+    """This unit and its application in Juju.
 
     Attributes:
         unit: this unit's name, such as `etcd/0`.
         member: its member's name, such as `etcd-0`.
+        application: the Juju application's name; "" if an earlier charm revision wrote the file.
+        units: the number of Juju units.
+        is_leader: this unit was the Juju leader in its last hook.
+        charm_dir: the charm's directory, for triggering hooks.
+    """
+
+    unit: str
+    member: str
+    application: str = ""
+    model: str = ""
+    model_uuid: str = ""
+    units: int = 0
+    is_leader: bool = False
+    charm_dir: str = ""
+
+
+class Lineage(msgspec.Struct, frozen=True):
+    """Where the cluster's data comes from.
+
+    Attributes:
+        generation: the committed generation number as of the last hook. It can lag behind the
+            data, so backups are not labelled with it (see `backup.source.read_stamp`).
+        token: that generation's `--initial-cluster-token`.
+        highest_revision: the highest etcd revision at which a restored cluster has started so far.
+        restored_from: see `Claimant.continues`.
+        owner_wrote_at: see `Claimant`.
+        takeover: the cluster has old members, so the keeper must not write to it or maintain it.
+    """
+
+    generation: int
+    token: str
+    highest_revision: int = 0
+    restored_from: str = ""
+    owner_wrote_at: int = 0
+    takeover: bool = False
+
+
+class Connection(msgspec.Struct, frozen=True):
+    """How to reach etcd.
+
+    Attributes:
         endpoints: the client URLs of the units' members.
         local: the client URL of this unit's member.
         ca: path of the CA bundle that verifies servers.
         cert: path of the administrator's client certificate.
         key: path of its private key.
-        generation: the committed generation number as of the last hook. It can lag behind the
-            data, so backups are not labelled with it (see `backup.source.read_stamp`).
-        token: that generation's `--initial-cluster-token`.
-        highest_revision: the highest etcd revision at which a restored cluster has started so far.
-        folder: the cluster's folder on the remote.
-        interval: seconds between backups, or 0 to disable them.
-        retention: the `backup-retention` option.
-        verify_every: verify every nth backup, or none if this is 0.
-        workdir: where snapshots are staged and verified; on a disk with enough room.
-        charm_dir: the charm's directory, for triggering hooks.
-        memory: the memory limit of a verification, in bytes.
-        secrets: path of the file that has the remotes' settings and the signing keys.
-        remote: the fingerprint of the remote's settings, or "" if there is no remote.
-        units: the number of Juju units.
-        is_leader: this unit was the Juju leader in its last hook.
-        certificates: when each of this unit's certificates expires, in seconds since the epoch.
-        certificates_from: when each of those certificates becomes valid, in seconds since the
-            epoch.
         ca_fingerprint: a fingerprint of the CAs in `ca`. The keeper reconnects when it changes.
-        metrics_port: the port for metrics, or 0 to disable them.
-        tls_min_version: for the metrics server, `TLS1.2` or `TLS1.3`.
-        keys: the fingerprint of the application's signing keys, or "" if there are none.
-        application: the Juju application's name; "" if an earlier charm revision wrote the file.
-        restored_from: see `Claimant.continues`.
-        owner_wrote_at: see `Claimant`.
-        compact: omit the database's free pages from backups.
-        archive_interval: seconds between segments of the change archive, or 0 to disable it.
-        archive_retention: seconds for which recovery points are kept, or 0 for no limit.
-        copy: the fingerprint of the secondary remote's settings, or "" if there is none.
-        unavailable_reason: why the operator's backup commands are rejected, or "". It does not
-            affect the keeper.
-        cron: cron expression for backups, in UTC, or "". With one, `interval` is the longest gap
-            between two runs.
-        takeover: the cluster has old members, so the keeper must not write to it or maintain it.
-        metrics_address: the address on which other machines can read the metrics, or "".
-        export_fingerprint: that of a current export for a standby, or "" if none was ever made.
-        export_sequence: the number of the newest update for a standby, or 0.
-        local_snapshot_interval: seconds between local snapshots, or 0 to disable them.
-        local_snapshot_cron: as `cron`, for local snapshots.
-        keeps_local_snapshots: their interval is refused, so none expires. They still give way on a
-            full disk.
-        keeps_backups: an option that decides the retention is refused, so no backup expires.
     """
 
-    unit: str
-    member: str
     endpoints: tuple[str, ...]
     local: str
     ca: str
     cert: str
     key: str
-    generation: int
-    token: str
+    ca_fingerprint: str = ""
+
+    @property
+    def tls(self) -> pem_files.TLSFiles:
+        """The administrator's client certificate."""
+        return pem_files.TLSFiles(*(pathlib.Path(path) for path in (self.ca, self.cert, self.key)))
+
+
+class Storage(msgspec.Struct, frozen=True):
+    """Where backups are stored, and which keys sign them.
+
+    Attributes:
+        folder: the cluster's folder on the remote.
+        secrets: path of the file that has the remotes' settings and the signing keys.
+        remote: the fingerprint of the remote's settings, or "" if there is no remote.
+        copy: the fingerprint of the secondary remote's settings, or "" if there is none.
+        keys: the fingerprint of the application's signing keys, or "" if there are none.
+        unavailable_reason: why the operator's backup commands are rejected, or "". It does not
+            affect the keeper.
+    """
+
     folder: str
-    interval: float
-    retention: str
-    verify_every: int = 1
-    workdir: str = "/var/lib/etcd-keeper/work"
-    charm_dir: str = ""
-    memory: int = DEFAULT_MEMORY
-    highest_revision: int = 0
     secrets: str = str(SECRETS)
     remote: str = ""
-    units: int = 0
-    is_leader: bool = False
-    certificates: dict[str, float] = msgspec.field(default_factory=dict[str, float])
-    certificates_from: dict[str, float] = msgspec.field(default_factory=dict[str, float])
-    ca_fingerprint: str = ""
-    metrics_port: int = 0
-    tls_min_version: str = "TLS1.2"
-    keys: str = ""
-    application: str = ""
-    model: str = ""
-    model_uuid: str = ""
-    restored_from: str = ""
-    compact: bool = False
-    archive_interval: float = 0.0
-    archive_retention: float = 0.0
     copy: str = ""
+    keys: str = ""
     unavailable_reason: str = ""
-    cron: str = ""
-    owner_wrote_at: int = 0
-    takeover: bool = False
-    metrics_address: str = ""
-    export_fingerprint: str = ""
-    export_sequence: int = 0
-    local_snapshot_interval: float = 0.0
-    local_snapshot_cron: str = ""
-    keeps_local_snapshots: bool = False
-    keeps_backups: bool = False
-
-    def to_json(self) -> str:
-        """Return the text that a child process is given."""
-        return _CONFIG.to_json(self)
-
-    @classmethod
-    def from_json(cls, text: str) -> Config:
-        """Parse the output of `to_json`. Raise `ValueError` if it is malformed."""
-        return _CONFIG.read_json(text)
 
     def read_secrets(self) -> Secrets:
         """Return the current secrets. Raise `RemoteError` if they cannot be read."""
@@ -292,19 +269,57 @@ class Config(msgspec.Struct, frozen=True):
         """
         return Catalog(remote, self.folder, cache, self.signing_keys())
 
-    @property
-    def claimant(self) -> Claimant:
-        """This application's identity, for checking write access to the folder."""
-        identity = self.application, self.model, self.model_uuid, self.token
-        restore = self.restored_from, self.owner_wrote_at
-        retention = RetentionOptions(self.retention, self.archive_retention)
-        options = None if self.keeps_backups else retention, self.interval <= 0
-        return Claimant(*identity, *restore, self.generation, *options)
 
-    @property
-    def tls(self) -> pem_files.TLSFiles:
-        """The administrator's client certificate."""
-        return pem_files.TLSFiles(*(pathlib.Path(path) for path in (self.ca, self.cert, self.key)))
+class BackupOptions(msgspec.Struct, frozen=True):
+    """The options of scheduled backups and of the archive.
+
+    Attributes:
+        interval: seconds between backups, or 0 to disable them.
+        retention: the `backup-retention` option.
+        cron: cron expression for backups, in UTC, or "". With one, `interval` is the longest gap
+            between two runs.
+        verify_every: verify every nth backup, or none if this is 0.
+        compact: omit the database's free pages from backups.
+        archive_interval: seconds between segments of the change archive, or 0 to disable it.
+        archive_retention: seconds for which recovery points are kept, or 0 for no limit.
+        keeps_backups: an option that decides the retention is refused, so no backup expires.
+    """
+
+    interval: float
+    retention: str
+    cron: str = ""
+    verify_every: int = 1
+    compact: bool = False
+    archive_interval: float = 0.0
+    archive_retention: float = 0.0
+    keeps_backups: bool = False
+
+
+class SnapshotOptions(msgspec.Struct, frozen=True):
+    """The options of local snapshots.
+
+    Attributes:
+        local_snapshot_interval: seconds between local snapshots, or 0 to disable them.
+        local_snapshot_cron: as `BackupOptions.cron`.
+        keeps_local_snapshots: their interval is refused, so none expires. They still give way on a
+            full disk.
+    """
+
+    local_snapshot_interval: float = 0.0
+    local_snapshot_cron: str = ""
+    keeps_local_snapshots: bool = False
+
+
+class Workspace(msgspec.Struct, frozen=True):
+    """The disk and the memory for work on copies of the database.
+
+    Attributes:
+        workdir: where snapshots are staged and verified; on a disk with enough room.
+        memory: the memory limit of a verification, in bytes.
+    """
+
+    workdir: str = "/var/lib/etcd-keeper/work"
+    memory: int = DEFAULT_MEMORY
 
     @property
     def data_root(self) -> pathlib.Path:
@@ -323,14 +338,91 @@ class Config(msgspec.Struct, frozen=True):
             return files.free_bytes(pathlib.Path(self.workdir))
         return None
 
+
+class Monitoring(msgspec.Struct, frozen=True):
+    """How the keeper serves metrics, and the values that only the charm knows.
+
+    Attributes:
+        metrics_port: the port for metrics, or 0 to disable them.
+        metrics_address: the address on which other machines can read the metrics, or "".
+        tls_min_version: for the metrics server, `TLS1.2` or `TLS1.3`.
+        certificates: when each of this unit's certificates expires, in seconds since the epoch.
+        certificates_from: when each of those certificates becomes valid, in seconds since the
+            epoch.
+    """
+
+    metrics_port: int = 0
+    metrics_address: str = ""
+    tls_min_version: str = "TLS1.2"
+    certificates: dict[str, float] = msgspec.field(default_factory=dict[str, float])
+    certificates_from: dict[str, float] = msgspec.field(default_factory=dict[str, float])
+
+
+class Exported(msgspec.Struct, frozen=True):
+    """What this application has exported for a standby.
+
+    Attributes:
+        export_fingerprint: that of a current export for a standby, or "" if none was ever made.
+        export_sequence: the number of the newest update for a standby, or 0.
+    """
+
+    export_fingerprint: str = ""
+    export_sequence: int = 0
+
+
+class Config(msgspec.Struct, frozen=True):
+    """The configuration of this unit's keeper. It contains no secrets.
+
+    The fields of all parts are stored in one JSON object. A function that needs only one or two
+    parts takes those.
+    """
+
+    identity: Identity
+    lineage: Lineage
+    connection: Connection
+    storage: Storage
+    backups: BackupOptions
+    snapshots: SnapshotOptions = SnapshotOptions()
+    workspace: Workspace = Workspace()
+    monitoring: Monitoring = Monitoring()
+    standby: Exported = Exported()
+
+    def to_json(self) -> str:
+        """Return the text that a child process is given."""
+        return _CONFIG.to_json(self)
+
+    @classmethod
+    def from_json(cls, text: str) -> Config:
+        """Parse the output of `to_json`. Raise `ValueError` if it is malformed."""
+        return _CONFIG.read_json(text)
+
+    @property
+    def claimant(self) -> Claimant:
+        """This application's identity, for checking write access to the folder."""
+        lineage = self.lineage
+        backups = self.backups
+        retention = RetentionOptions(backups.retention, backups.archive_retention)
+        return Claimant(
+            self.identity.application,
+            self.identity.model,
+            self.identity.model_uuid,
+            token=lineage.token,
+            continues=lineage.restored_from,
+            owner_wrote_at=lineage.owner_wrote_at,
+            generation=lineage.generation,
+            retention=None if backups.keeps_backups else retention,
+            backups_off=backups.interval <= 0,
+        )
+
     @property
     def off(self) -> bool:
         """Whether scheduled backups are disabled."""
-        return not self.remote or self.interval <= 0
+        return not self.storage.remote or self.backups.interval <= 0
 
-    def takes_local_snapshots(self, status: Status) -> bool:
+    def takes_local_snapshots(self, folder: FolderStatus) -> bool:
         """Return whether local snapshots are enabled, and no remote gets the backups instead."""
-        return bool(self.local_snapshot_interval and (not self.remote or status.write_denial))
+        is_unsaved = not self.storage.remote or folder.write_denial
+        return bool(self.snapshots.local_snapshot_interval and is_unsaved)
 
 
 class KnownPeers(msgspec.Struct, frozen=True):
@@ -403,21 +495,24 @@ FORMS = {
     "scrapers": _ANY_TEXT,
 }
 """The bounds of the fields of `Inputs`, and of the records in it."""
-_CONFIG = codec.Codec(Config, FORMS)
-_INPUTS = codec.Codec(Inputs, FORMS, names={"optional_config": "config"})
+_CONFIG = codec.Codec(Config, FORMS, flat=True)
+_INPUTS = codec.Codec(Inputs, FORMS, without=("optional_config",))
 
 
 @functools.lru_cache(1)  # The keeper's tasks read the same text several times a second.
 def _parse_inputs(text: str) -> Inputs:
     try:
-        return _INPUTS.read_json(text)
+        stored = untrusted.json_object(text)
+        config = None if stored.get("config") is None else _CONFIG.read(stored["config"])
+        return _INPUTS.read(stored, optional_config=config)
     except InputError as error:
         raise ValueError(f"the configuration of etcd-keeper is invalid: {error}") from error
 
 
 def _render_inputs(inputs: Inputs) -> str:
+    config = inputs.optional_config and _CONFIG.to_object(inputs.optional_config)
     # Do not sort the keys, because `KnownPeers.former` is in order of age.
-    return json.dumps(_INPUTS.to_object(inputs), indent=1) + "\n"
+    return json.dumps({"config": config, **_INPUTS.to_object(inputs)}, indent=1) + "\n"
 
 
 INPUTS = StateFile(
@@ -470,7 +565,7 @@ def unresponsive_message(now: float) -> str:
     the same as backups that are turned off.
     """
     config = read_config()
-    if config and not config.off and keeper_status.FILE.read().role == "off":
+    if config and not config.off and keeper_status.FILE.read().scheduler.role == "off":
         why = "etcd-keeper is not reporting. Run `journalctl -u etcd-keeper` on this unit"
         return f"Backups are not taken: {why}" if is_reload_overdue(now) else ""
     return ""

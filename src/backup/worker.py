@@ -83,10 +83,10 @@ class Cluster(msgspec.Struct, frozen=True):
         return None
 
 
-def cluster_from_config(config: keeper_files.Config) -> Cluster:
+def cluster_from_config(connection: keeper_files.Connection) -> Cluster:
     """Return the keeper's connection settings, with this unit's member first."""
-    endpoints = tuple(dict.fromkeys((config.local, *config.endpoints)))
-    return Cluster(endpoints, config.local, config.tls)
+    endpoints = tuple(dict.fromkeys((connection.local, *connection.endpoints)))
+    return Cluster(endpoints, connection.local, connection.tls)
 
 
 def snapshot(
@@ -191,7 +191,7 @@ def verify_backup(
         VerificationError: the backup is bad.
         InconclusiveError: the verification could not finish. The backup may be good.
     """
-    limits = VerificationLimits.of(manifest.size, config.memory)
+    limits = VerificationLimits.of(manifest.size, config.workspace.memory)
     work = functools.partial(_verify_backup, config, manifest, limits)
     return _run(work, limits.seconds + manifest.size / _MIN_DOWNLOAD_RATE, cancelled)
 
@@ -201,10 +201,12 @@ def _verify_backup(
 ) -> Verification:
     os.nice(_NICE)
     return verify.verify_backup(
-        lambda: _fetch(config, manifest, fetch.source_of(config.folder, manifest)),
-        config.own_workdir / _RESTORED,
+        lambda: _fetch(config, manifest, fetch.source_of(config.storage.folder, manifest)),
+        config.workspace.own_workdir / _RESTORED,
         manifest,
-        functools.partial(cluster_from_config(config).majority_hash, manifest.cluster_id),
+        functools.partial(
+            cluster_from_config(config.connection).majority_hash, manifest.cluster_id
+        ),
         limits,
     )
 
@@ -230,7 +232,7 @@ def verify_archive(
 def _verify_archive(config: keeper_files.Config, plan: RebuildPlan, target: Manifest) -> None:
     os.nice(_NICE)
     base = plan.base
-    point = fetch.source_of(config.folder, base).to_point_in_time(
+    point = fetch.source_of(config.storage.folder, base).to_point_in_time(
         revision=target.revision, segments=archive.chain_digest(plan.segments)
     )
     path = _fetch(config, base, point, plan.segments).path
@@ -245,16 +247,18 @@ def _fetch(
     segments: tuple[archive.Segment, ...] = (),
 ) -> fetch.Fetched:
     """Download a backup, and any segments that follow it, at a limited rate."""
-    rate = schedule.rate_limits(backup.size, config.interval).transfer
-    remote = config.root().with_rate_limit(rate)
-    keys = config.signing_keys() if segments else None
-    return fetch.fetch(source, config.own_workdir / _FETCHED, remote, keys=keys, listed=segments)
+    rate = schedule.rate_limits(backup.size, config.backups.interval).transfer
+    remote = config.storage.root().with_rate_limit(rate)
+    keys = config.storage.signing_keys() if segments else None
+    return fetch.fetch(
+        source, config.workspace.own_workdir / _FETCHED, remote, keys=keys, listed=segments
+    )
 
 
-def remove_work_files(config: keeper_files.Config) -> None:
+def remove_work_files(workspace: keeper_files.Workspace) -> None:
     """Remove the working files of a verification, including one that was killed."""
     for name in (_RESTORED, _FETCHED):
-        verify.remove_directory(config.own_workdir / name)
+        verify.remove_directory(workspace.own_workdir / name)
 
 
 def _run[T](

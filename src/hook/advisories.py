@@ -45,10 +45,10 @@ def check_machine(unit: str, status: keeper_status.Status | None = None) -> Iter
     yield crashes.describe(crashes.FILE.read(), unit, time.time())
     yield memory.describe_shortage(host.measure_memory(), unit)
     status = status or keeper_status.FILE.read()
-    if status.local_stuck:
+    if status.snapshots.local_stuck:
         yield Advisory(
             Topic.NO_SNAPSHOTS,
-            f"no local snapshot can be taken: {status.local_error}",
+            f"no local snapshot can be taken: {status.snapshots.local_error}",
             "The charm keeps trying, so fix the cause",
         )
     if status.backup_reason:
@@ -57,18 +57,18 @@ def check_machine(unit: str, status: keeper_status.Status | None = None) -> Iter
             f"waiting for a new backup: {status.backup_reason}",
             "The charm takes one by itself",
         )
-    if status.vanished_count:
+    if status.losses.vanished_count:
         accept = juju_run.quoted(unit, "create-backup start-over=true")
         yield Advisory(
             Topic.VANISHED_BACKUPS,
-            _describe_vanished(status),
+            _describe_vanished(status.losses),
             "Check the store's access log and expiry rules, and replace its key if that may be "
             f"stolen. To accept the loss, run {accept}",
         )
-    if status.clear_text and status.role != "off":
+    if status.folder.clear_text and status.scheduler.role != "off":
         yield Advisory(
             Topic.CLEAR_TEXT,
-            f"earlier backups still in clear text: {status.clear_text}",
+            f"earlier backups still in clear text: {status.folder.clear_text}",
             "They expire as usual. To delete them sooner, find them with "
             f"{juju_run.quoted(unit, 'list-backups')}",
         )
@@ -81,11 +81,11 @@ def check_machine(unit: str, status: keeper_status.Status | None = None) -> Iter
         )
 
 
-def _describe_vanished(status: keeper_status.Status) -> str:
+def _describe_vanished(losses: keeper_status.Losses) -> str:
     counts = {
-        "backups": len(status.vanished),
-        "archive segments": status.vanished_segments,
-        "copies on the secondary remote": status.vanished_copies,
+        "backups": len(losses.vanished),
+        "archive segments": losses.vanished_segments,
+        "copies on the secondary remote": losses.vanished_copies,
     }
     (first, number), *others = ((kind, count) for kind, count in counts.items() if count)
     also = "".join(f" (and {kind}: {count})" for kind, count in others)

@@ -43,12 +43,12 @@ class DiskWatch:
 
     def poll(self, inputs: keeper_files.Inputs) -> None:
         """Take a sample. If etcd does not respond, the last report stays."""
-        config = inputs.config
+        connection = inputs.config.connection
         with (
             contextlib.suppress(ValueError, errors.EtcdError),
-            Client([config.local], config.tls) as client,
+            Client([connection.local], connection.tls) as client,
         ):
-            self.record(client.metrics(config.local))
+            self.record(client.metrics(connection.local))
 
     def record(self, page: str) -> None:
         """Add a sample from etcd's metrics page. Trigger a hook if the verdict has changed."""

@@ -69,8 +69,10 @@ class Exporter:
 
     def apply_config(self, inputs: keeper_files.Inputs) -> None:
         """Listen on the configured port. If the port is in use, the next call tries again."""
-        host = inputs.config.metrics_address if self._remote else keeper_files.METRICS_HOST
-        port = inputs.config.metrics_port
+        host = (
+            inputs.config.monitoring.metrics_address if self._remote else keeper_files.METRICS_HOST
+        )
+        port = inputs.config.monitoring.metrics_port
         if self._server and self._server.place == (host, port) and self._task.running:
             return
         self.close()
@@ -97,7 +99,7 @@ class Exporter:
         """Collect the current metrics and return the page."""
         inputs = self._inputs.read()
         config = inputs.optional_config
-        seen = metrics.scrape_etcd(config) if config is not None else None
+        seen = metrics.scrape_etcd(config.connection) if config is not None else None
         status = keeper_status.FILE.at(self._status).read()
         closed = service.blocks_clients() or hiding.is_active()
         reason = keeper_files.REASON.read()
@@ -112,7 +114,7 @@ class Exporter:
             self._sight(),
             reason,
             archived,
-            config.free_bytes if config is not None else None,
+            config.workspace.free_bytes if config is not None else None,
             (fault_reports.current_stall(), fault_reports.DATA.read().fault),
             store.REPORT.beside(self._status).read(),
             background.failures(),
@@ -129,7 +131,7 @@ class Exporter:
         tls.minimum_version = ssl.TLSVersion.TLSv1_2
         inputs = self._inputs.read()
         config = inputs.optional_config
-        if config and config.tls_min_version != etcd_config.TLS_1_2:
+        if config and config.monitoring.tls_min_version != etcd_config.TLS_1_2:
             tls.minimum_version = ssl.TLSVersion.TLSv1_3
         tls.set_ciphers(etcd_config.OPENSSL_CIPHERS)
         tls.load_cert_chain(self._tls.cert, self._tls.key)

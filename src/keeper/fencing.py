@@ -33,7 +33,7 @@ from tls.generation_uri import GenerationId
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
-    from backup.keeper_files import Config, Inputs, KnownPeers
+    from backup.keeper_files import Connection, Inputs, KnownPeers
 
 
 log = logging.getLogger("etcd-keeper")
@@ -94,7 +94,7 @@ class FenceGuard:
         if not self._runs():
             return DEGRADED_INTERVAL
         stamp = root.stamp()
-        if stamp is None or self._all_connected(inputs.config, known):
+        if stamp is None or self._all_connected(inputs.config.connection, known):
             return NORMAL_INTERVAL
         own = self._own_generation(stamp)
         found = generation_uri.probe_peers(known.peers, self._certificate)
@@ -130,10 +130,10 @@ class FenceGuard:
                 return certified
         return own
 
-    def _all_connected(self, config: Config, known: KnownPeers) -> bool:
+    def _all_connected(self, connection: Connection, known: KnownPeers) -> bool:
         """Whether this unit's etcd is connected to all other members of its cluster."""
         try:
-            dialled = peer_links.connected_peers(config.local, config.tls, _ETCD_TIMEOUT)
+            dialled = peer_links.connected_peers(connection.local, connection.tls, _ETCD_TIMEOUT)
         except (OSError, ValueError):
             return False
         return len(dialled) >= len(known.members)

@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Generator
 
     from backup.catalog.manifest import Manifest
-    from backup.keeper_files import Config
+    from backup.keeper_files import Config, Connection, Storage, Workspace
     from backup.pitr.recovery_points import RebuildPlan
     from backup.remote import rclone
     from backup.verify import Verification
@@ -73,13 +73,13 @@ class Clock(Protocol):
 class StoreAccess:
     """The remotes. Opening one raises `RemoteError` if its settings cannot be read."""
 
-    def primary(self, config: Config) -> rclone.Remote:
+    def primary(self, storage: Storage) -> rclone.Remote:
         """Return the root of the primary remote."""
-        return config.root()
+        return storage.root()
 
-    def secondary(self, config: Config) -> rclone.Remote | None:
+    def secondary(self, storage: Storage) -> rclone.Remote | None:
         """Return the root of the secondary remote, or None if there is none."""
-        return config.copy_root()
+        return storage.copy_root()
 
     def uploader(self, folder: rclone.Remote) -> Uploader:
         """Return a fast way to upload many small files to a folder."""
@@ -93,13 +93,13 @@ class EtcdAccess:
         """Create the handle. `lock` is the file for `create.member_lock`."""
         self._lock = lock
 
-    def cluster(self, config: Config) -> worker.Cluster:
+    def cluster(self, connection: Connection) -> worker.Cluster:
         """Return the settings from which to create clients of the whole cluster."""
-        return worker.cluster_from_config(config)
+        return worker.cluster_from_config(connection)
 
-    def connect_local(self, config: Config) -> Client:
+    def connect_local(self, connection: Connection) -> Client:
         """Return a client of this unit's member alone."""
-        return Client([config.local], config.tls)
+        return Client([connection.local], connection.tls)
 
     def blocks_clients(self) -> bool:
         """Return whether this unit's etcd blocks clients, which includes the keeper."""
@@ -114,20 +114,22 @@ class EtcdAccess:
         """Return whether this member's data is known to differ from that of a majority."""
         return fault_reports.DATA.read().fault is Fault.DIVERGED
 
-    def is_restoring(self, config: Config) -> bool:
+    def is_restoring(self, workspace: Workspace) -> bool:
         """Return whether a restore is being prepared, so that units may still download backups."""
         proposed = keeper_files.INPUTS.read().mode.has(*RESTORES)
-        return proposed or DataRoot(config.data_root).is_preparing(_RESTORE_TIMEOUT)
+        return proposed or DataRoot(workspace.data_root).is_preparing(_RESTORE_TIMEOUT)
 
-    def served_token(self, config: Config) -> str | None:
+    def served_token(self, workspace: Workspace) -> str | None:
         """Return the token of this unit's data, or None if it has none or blocks clients."""
-        root = DataRoot(config.data_root)
+        root = DataRoot(workspace.data_root)
         stamp = root.stamp()
         return None if stamp is None or root.blocks_clients() else stamp.token
 
-    def read_stamp(self, config: Config, client: Client, cluster_id: int) -> Stamp:
+    def read_stamp(
+        self, connection: Connection, workspace: Workspace, client: Client, cluster_id: int
+    ) -> Stamp:
         """Return the stamp of the data that this unit serves. See `source.read_stamp`."""
-        return source.read_stamp(client, config.local, config.data_root, cluster_id)
+        return source.read_stamp(client, connection.local, workspace.data_root, cluster_id)
 
     def back_up(
         self,
@@ -146,22 +148,26 @@ class EtcdAccess:
             errors.EtcdError: the snapshot failed.
             RemoteError: the upload failed.
         """
-        size = client.status(config.local).db_size
-        pace = schedule.rate_limits(size, config.interval, urgent=urgent)
+        size = client.status(config.connection.local).db_size
+        pace = schedule.rate_limits(size, config.backups.interval, urgent=urgent)
         logged = progress.reporting(lambda report: log.info("%s", report), _PROGRESS_INTERVAL)
-        with writeback.flush_steadily(config.own_workdir), logged:
+        with writeback.flush_steadily(config.workspace.own_workdir), logged:
             return create.create_backup(
                 client,
-                self.cluster(config),
-                config.catalog(remote.with_rate_limit(pace.transfer), cache),
-                config.own_workdir,
-                create.Origin(config.unit, config.data_root, config.highest_revision),
+                self.cluster(config.connection),
+                config.storage.catalog(remote.with_rate_limit(pace.transfer), cache),
+                config.workspace.own_workdir,
+                create.Origin(
+                    config.identity.unit,
+                    config.workspace.data_root,
+                    config.lineage.highest_revision,
+                ),
                 pace=pace.read,
                 say=log.info,
                 lock=self._lock,
                 lock_timeout=_DEFRAG_WAIT,
-                compact=config.compact,
-                comparison_wait=config.interval if compare else 0.0,
+                compact=config.backups.compact,
+                comparison_wait=config.backups.interval if compare else 0.0,
             )
 
     @contextlib.contextmanager
@@ -172,15 +178,19 @@ class EtcdAccess:
 
         `size` is the database's bytes. `give_way` is called often, and may raise to cancel.
         """
-        workdir = pathlib.Path(config.workdir)  # The scheduler may clear `own_workdir`.
+        workdir = pathlib.Path(config.workspace.workdir)  # The scheduler may clear `own_workdir`.
         with (
             writeback.flush_steadily(workdir),
             create.stage_snapshot(
                 client,
-                self.cluster(config),
+                self.cluster(config.connection),
                 workdir,
-                create.Origin(config.unit, config.data_root, config.highest_revision),
-                pace=schedule.rate_limits(size, config.local_snapshot_interval).read,
+                create.Origin(
+                    config.identity.unit,
+                    config.workspace.data_root,
+                    config.lineage.highest_revision,
+                ),
+                pace=schedule.rate_limits(size, config.snapshots.local_snapshot_interval).read,
                 check=give_way,
                 lock=self._lock,
                 lock_timeout=0.0,
@@ -195,7 +205,7 @@ class EtcdAccess:
         self, config: Config, manifest: Manifest, cancelled: threading.Event | None
     ) -> Verification:
         """Restore a backup into a temporary etcd. See `worker.verify_backup`."""
-        with writeback.flush_steadily(config.own_workdir):
+        with writeback.flush_steadily(config.workspace.own_workdir):
             return worker.verify_backup(config, manifest, cancelled)
 
     def verify_archive(
@@ -206,16 +216,16 @@ class EtcdAccess:
         cancelled: threading.Event | None,
     ) -> None:
         """Check that a plan reproduces the backup `target`. See `worker.verify_archive`."""
-        with writeback.flush_steadily(config.own_workdir):
+        with writeback.flush_steadily(config.workspace.own_workdir):
             worker.verify_archive(config, plan, target, cancelled)
 
     def start_archiver(self, config: Config, base: Base, status: pathlib.Path) -> ArchiverProcess:
         """Start the process that follows the cluster's changes."""
         return ArchiverProcess(config, base, status)
 
-    def watch(self, config: Config, endpoint: str, after: int) -> watch_stream.WatchStream:
+    def watch(self, connection: Connection, endpoint: str, after: int) -> watch_stream.WatchStream:
         """Return one member's stream of the changes after a revision."""
-        return watch_stream.WatchStream(endpoint, config.tls, after + 1)
+        return watch_stream.WatchStream(endpoint, connection.tls, after + 1)
 
     def open_segment(self, path: pathlib.Path, cluster_id: int, after: int) -> SegmentWriter:
         """Return the writer of a segment for the messages of `watch`."""

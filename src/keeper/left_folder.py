@@ -26,12 +26,12 @@ _TIME_LIMIT = 30.0  # seconds for each remote
 def record_move(folder: str, primary: RemoteSettings | None, copy: RemoteSettings | None) -> None:
     """Mark each folder that the keeper still uses, and that these new settings do not name."""
     config = keeper_files.read_config()
-    if config is None or primary is None or not config.remote:
+    if config is None or primary is None or not config.storage.remote:
         return
     places = [_open_memory(each, folder).place for each in (primary, copy) if each]
     stored = keeper_files.SECRETS.read()
     for old in filter(None, (stored.remote, stored.copy)):
-        if _open_memory(old, config.folder).place in places:
+        if _open_memory(old, config.storage.folder).place in places:
             continue
         same_remote = _open_memory(old, folder).place in places
         remote = "" if same_remote else rclone.Remote(primary).location
@@ -40,7 +40,9 @@ def record_move(folder: str, primary: RemoteSettings | None, copy: RemoteSetting
                 _mark(config, old, Move(float(int(time.time())), folder, remote, places[0]))
         except (RemoteError, OSError, waiting.TimeLimitReached) as error:
             why = str(error) or "the remote is too slow"
-            log.warning("Cannot record in %s where its backups continue: %s", config.folder, why)
+            log.warning(
+                "Cannot record in %s where its backups continue: %s", config.storage.folder, why
+            )
 
 
 def _mark(config: keeper_files.Config, settings: RemoteSettings, move: Move) -> None:
@@ -49,7 +51,7 @@ def _mark(config: keeper_files.Config, settings: RemoteSettings, move: Move) -> 
 
     remote = rclone.Remote(settings)
     if current_status.assess_folder(config, remote).may_record_move:
-        config.catalog(remote).write_move(move)
+        config.storage.catalog(remote).write_move(move)
 
 
 def _open_memory(settings: RemoteSettings, folder: str) -> FolderMemory:

@@ -19,7 +19,7 @@ from msgspec import structs
 import errors
 from backup import create, keeper_files, keeper_status, schedule
 from backup.catalog.manifest import Manifest
-from backup.keeper_files import Config, Status
+from backup.keeper_files import Config, Connection, SnapshotOptions, Workspace
 from backup.keeper_status import LocalStatus
 from backup.local import policy
 from backup.local.store import LocalSnapshot, LocalStore
@@ -49,7 +49,7 @@ class LocalSnapshots:
     """The keeper's task for local snapshots.
 
     Attributes:
-        status: its part of `keeper_files.Status`, which the backup scheduler writes. It is
+        status: its part of the keeper's status, which the backup scheduler writes. It is
             None until there is a result, so that a restart of the keeper clears no error.
     """
 
@@ -78,31 +78,34 @@ class LocalSnapshots:
     def poll(self, inputs: keeper_files.Inputs) -> None:
         """Free space if necessary, take a snapshot if one is due, and announce any change."""
         config = inputs.config
-        store = LocalStore(config.data_root)
+        store = LocalStore(config.workspace.data_root)
         status = self._status_file.read()
         try:
-            self._free_space(config, store, inputs.hold)
-            if config.takes_local_snapshots(status):
+            self._free_space(config.connection, config.workspace, store, inputs.hold)
+            if config.takes_local_snapshots(status.folder):
                 self._keep_current(config, store, inputs.hold)
             else:
-                if config.remote and status.verified_id and self._may_prune(config):
+                is_saved = config.storage.remote and status.verification.verified_id
+                if is_saved and self._may_prune(config.snapshots):
                     old = policy.select_superseded(_read_manifests(store), self._clock.time())
                     _delete(store, old, "the remote has backups")
                 self._succeed()
         except _CancelledError:
             log.info("Cancelled a local snapshot, because an operation on the cluster has begun")
         except (errors.EtcdError, RemoteError, OSError) as error:
-            self._fail(error, status)
+            self._fail(error, status.snapshots)
         self._announce(store)
 
-    def _free_space(self, config: Config, store: LocalStore, hold: Hold) -> None:
+    def _free_space(
+        self, connection: Connection, workspace: Workspace, store: LocalStore, hold: Hold
+    ) -> None:
         """Delete the oldest snapshots if the disk is short of space, and that helps."""
         snapshots = _read_manifests(store)
         if not snapshots or hold is Hold.RESTORE:  # A restore may need any snapshot.
             self._short_since = math.inf
             return
         now = self._clock.monotonic()
-        size, _, free = shutil.disk_usage(config.data_root)
+        size, _, free = shutil.disk_usage(workspace.data_root)
 
         def select() -> list[Manifest]:
             short = policy.is_short(size, free, self._database_size, hold)
@@ -114,37 +117,42 @@ class LocalSnapshots:
         if now - self._measured_at >= _STATUS_INTERVAL or len(select()) == len(snapshots):
             self._measured_at = now
             self._database_size = 0
-            with contextlib.suppress(errors.EtcdError), self._etcd.connect_local(config) as client:
-                here = client.status(config.local)
+            with (
+                contextlib.suppress(errors.EtcdError),
+                self._etcd.connect_local(connection) as client,
+            ):
+                here = client.status(connection.local)
                 self._database_size = here.db_size if here.leader else 0
         _delete(store, select(), "the data disk is filling up")
 
     def _keep_current(self, config: Config, store: LocalStore, hold: Hold) -> None:
         """Take a snapshot if one is due, and it would add anything to the last."""
-        token = self._etcd.served_token(config)
+        token = self._etcd.served_token(config.workspace)
         if token is None or hold is Hold.RESTORE:
             return
-        self._check_files(config, store)
+        self._check_files(config.snapshots, store)
         last = policy.find_last(_read_manifests(store), token)
-        if not self._is_due(config, last, token):
+        if not self._is_due(config.connection, config.snapshots, last, token):
             if not self._progress.failures:
                 self._succeed(self._progress.unchanged_at)
             return
-        with self._etcd.connect_local(config) as client:
-            if not self._has_turn(config, client, hold):
+        with self._etcd.connect_local(config.connection) as client:
+            if not self._has_turn(config.connection, client, hold):
                 return
             now = self._clock.time()
-            if last and changes.is_up_to_date(client, config.local, last, now):
+            if last and changes.is_up_to_date(client, config.connection.local, last, now):
                 self._succeed(unchanged_at=now)
                 return
             log.info("Took the snapshot %s", self._take(config, client, store, hold).id)
         # The first snapshot after a restore replaces none, because the operator may be trying one
         # snapshot after another.
-        if last and self._may_prune(config):
+        if last and self._may_prune(config.snapshots):
             store.delete_expired(self._clock.time())
         self._succeed()
 
-    def _is_due(self, config: Config, last: Manifest | None, token: str) -> bool:
+    def _is_due(
+        self, connection: Connection, options: SnapshotOptions, last: Manifest | None, token: str
+    ) -> bool:
         now = self._clock.time()
         progress = self._progress
         if last:
@@ -153,21 +161,21 @@ class LocalSnapshots:
                 self._sampled_at = self._clock.monotonic()
                 with (
                     contextlib.suppress(errors.EtcdError),
-                    self._etcd.connect_local(config) as own,
+                    self._etcd.connect_local(connection) as own,
                 ):
                     self._first_data.poll(own, last, now)
             first_data_at = self._first_data.unsaved_since(last)
             progress = structs.replace(
                 progress, taken_at=last.taken_at, first_data_at=first_data_at
             )
-        return now >= _read_schedule(config).due_at(progress, token, now)
+        return now >= _read_schedule(options).due_at(progress, token, now)
 
-    def _has_turn(self, config: Config, client: Client, hold: Hold) -> bool:
+    def _has_turn(self, connection: Connection, client: Client, hold: Hold) -> bool:
         """Return whether neither another member nor an operation on the cluster goes first."""
         self._due_since = min(self._due_since, self._clock.monotonic())
         overdue = self._clock.monotonic() - self._due_since > policy.MAX_WAIT
         try:
-            own = client.status(config.local).member_id
+            own = client.status(connection.local).member_id
             voters = [each for each in client.members().members if not each.learner]
         except errors.EtcdError as error:
             # The unit's status reports a member that is not serving. But it may be only the keeper
@@ -180,8 +188,8 @@ class LocalSnapshots:
             return False
         return overdue or not (hold in policy.OPERATIONS or _is_any_busy(client, voters))
 
-    def _may_prune(self, config: Config) -> bool:
-        return not config.keeps_local_snapshots and self._inputs.read().hold is not Hold.RESTORE
+    def _may_prune(self, options: SnapshotOptions) -> bool:
+        return not options.keeps_local_snapshots and self._inputs.read().hold is not Hold.RESTORE
 
     def _succeed(self, unchanged_at: float = 0.0) -> None:
         """Record that no snapshot is missing, so any earlier failure is over."""
@@ -189,7 +197,7 @@ class LocalSnapshots:
         self._due_since = math.inf
         self.status = LocalStatus()
 
-    def _fail(self, error: Exception, before: Status) -> None:
+    def _fail(self, error: Exception, before: LocalStatus) -> None:
         if str(error) != before.local_error:
             log.warning("Local snapshots are failing: %s", error)
         failures = self._progress.failures + 1
@@ -204,12 +212,12 @@ class LocalSnapshots:
             self._trigger_hook()
         self._announced = found
 
-    def _check_files(self, config: Config, store: LocalStore) -> None:
+    def _check_files(self, options: SnapshotOptions, store: LocalStore) -> None:
         """Read the newest snapshots until one is intact, and mark the others as damaged.
 
         An idle cluster keeps its newest snapshot for ever, so this is done once in each interval.
         """
-        interval = max(config.local_snapshot_interval, _CHECK_INTERVAL)
+        interval = max(options.local_snapshot_interval, _CHECK_INTERVAL)
         if self._clock.monotonic() - self._checked_at < interval:
             return
         for each in store.read_sound():
@@ -224,28 +232,29 @@ class LocalSnapshots:
     def _take(
         self, config: Config, client: Client, store: LocalStore, hold: Hold
     ) -> LocalSnapshot:
-        create.remove_stale_directories(pathlib.Path(config.workdir))
-        disk = shutil.disk_usage(config.data_root)
-        size = client.status(config.local).db_size
+        create.remove_stale_directories(pathlib.Path(config.workspace.workdir))
+        root = config.workspace.data_root
+        disk = shutil.disk_usage(root)
+        size = client.status(config.connection.local).db_size
         needed, margin = policy.space_to_take(disk.total, size)
         if disk.free + store.make_room(needed - disk.free, keep=1) < needed:
             raise errors.TargetError(
-                f"{config.data_root} needs {(needed >> 20) + 1} MiB free, which leaves room for a "
+                f"{root} needs {(needed >> 20) + 1} MiB free, which leaves room for a "
                 "restore. Free some space"
             )
 
         def give_way() -> None:
             if (current := self._inputs.read().hold) is not hold and current in policy.OPERATIONS:
                 raise _CancelledError
-            if files.missing_bytes(config.data_root, 0, margin):
-                raise errors.TargetError(f"{config.data_root} is nearly full. Free some space")
+            if files.missing_bytes(root, 0, margin):
+                raise errors.TargetError(f"{root} is nearly full. Free some space")
 
         with self._etcd.stage_local_snapshot(config, client, size, give_way) as staged:
-            return store.add(*staged, _read_schedule(config).shortest_gap)
+            return store.add(*staged, _read_schedule(config.snapshots).shortest_gap)
 
 
-def _read_schedule(config: Config) -> schedule.Schedule:
-    return schedule.Schedule(config.local_snapshot_interval, config.local_snapshot_cron)
+def _read_schedule(options: SnapshotOptions) -> schedule.Schedule:
+    return schedule.Schedule(options.local_snapshot_interval, options.local_snapshot_cron)
 
 
 def _read_manifests(store: LocalStore) -> list[Manifest]:

@@ -14,6 +14,7 @@ from msgspec import structs
 import errors
 from backup import archiver_status, keeper_files, schedule
 from backup.continuity import missing, reverted
+from backup.keeper_status import Status
 from backup.standby.status import StandbyStatus
 from cluster.maintenance import policy
 from cluster.maintenance.model import MaintenanceReport
@@ -46,14 +47,14 @@ class EtcdMetrics(msgspec.Struct, frozen=True):
     alarms: Mapping[str, int] | None = None
 
 
-def scrape_etcd(config: keeper_files.Config) -> EtcdMetrics | None:
+def scrape_etcd(connection: keeper_files.Connection) -> EtcdMetrics | None:
     """Query this unit's etcd. Return None if it does not respond or client access is blocked."""
     if service.blocks_clients():
         return None
     seen = None
-    client = Client((config.local,), config.tls, _ETCD_TIMEOUT)
+    client = Client((connection.local,), connection.tls, _ETCD_TIMEOUT)
     with contextlib.suppress(errors.EtcdError), client:
-        seen = EtcdMetrics(client.metrics(config.local))
+        seen = EtcdMetrics(client.metrics(connection.local))
         members = client.members(linearizable=False).members
         learners = sum(member.learner for member in members)
         seen = structs.replace(seen, members=len(members), learners=learners)
@@ -65,7 +66,7 @@ def scrape_etcd(config: keeper_files.Config) -> EtcdMetrics | None:
 
 def render(
     config: keeper_files.Config | None,
-    status: keeper_files.Status,
+    status: Status,
     seen: EtcdMetrics | None,
     now: float,
     closed: bool = False,
@@ -143,28 +144,32 @@ def render(
         families += _reachability(sight)
     if standby is not None:
         families += _standby(standby, now)
-    interval = config.interval if config and not config.off else 0
+    interval = config.backups.interval if config and not config.off else 0
     text = "Configured time between backups, or 0 if backups are off."
     families.append(_gauge("etcd_backup_interval_seconds", text, interval))
     if config:
         archived = archived or archiver_status.ArchiverStatus()
-        families += [*_unit(config, now), *_maintenance(maintenance or MaintenanceReport(), now)]
+        families += [*_unit(config), *_certificates(config.monitoring, now)]
+        families += _maintenance(maintenance or MaintenanceReport(), now)
         if standby is None:
-            families += _unsaved(status if interval else keeper_files.Status(), archived, now)
+            families += _unsaved(status if interval else Status(), archived, now)
         if interval:
-            families += _backups(config, status, now)
+            families += _backups(config.storage, status, now)
         # An application that may not write to its folder has an alert for that, and no archive.
-        if interval and config.archive_interval and not status.write_denial:
-            families += _archive(config, status, archived, now)
+        if interval and config.backups.archive_interval and not status.folder.write_denial:
+            families += _archive(config.storage, config.backups, status, archived, now)
     return "".join([*families, *(_cluster(seen) if seen else ())])
 
 
-def _unit(config: keeper_files.Config, now: float) -> Iterator[str]:
-    yield _gauge("etcd_charm_units", "Number of Juju units.", config.units)
+def _unit(config: keeper_files.Config) -> Iterator[str]:
+    yield _gauge("etcd_charm_units", "Number of Juju units.", config.identity.units)
     text = "The cluster's generation. A restore, a recovery or a promotion raises it."
-    yield _gauge("etcd_charm_generation", text, config.generation)
-    ends = config.certificates
-    starts = config.certificates_from
+    yield _gauge("etcd_charm_generation", text, config.lineage.generation)
+
+
+def _certificates(monitoring: keeper_files.Monitoring, now: float) -> Iterator[str]:
+    ends = monitoring.certificates
+    starts = monitoring.certificates_from
     text = "Days until each of this unit's certificates and CAs expires."
     days = {name: (end - now) / _DAY for name, end in ends.items()}
     yield _labelled("etcd_charm_certificate_days", text, "certificate", days)
@@ -245,72 +250,72 @@ def _maintenance(report: MaintenanceReport, now: float) -> Iterator[str]:
     yield _gauge("etcd_charm_nospace_recoveries", text, count)
 
 
-def _unsaved(
-    backups: keeper_files.Status, archive: archiver_status.ArchiverStatus, now: float
-) -> Iterator[str]:
+def _unsaved(keeper: Status, archive: archiver_status.ArchiverStatus, now: float) -> Iterator[str]:
     """Yield the metrics that say which writes are lost if every unit is lost now."""
-    at_risk = archiver_status.seconds_at_risk(backups, archive, now)
+    at_risk = archiver_status.seconds_at_risk(keeper, archive, now)
     text = "Unix time up to which the backups and the archive have every write, or 0."
     yield _gauge("etcd_charm_saved_timestamp_seconds", text, max(now - at_risk, 0.0))
     text = "Unix time at which this unit last checked the remote for that, or 0."
-    checked_at = backups.checked_at or backups.listed_at
+    checked_at = keeper.archive.checked_at or keeper.folder.listed_at
     yield _gauge("etcd_charm_saved_checked_timestamp_seconds", text, checked_at)
-    revisions = _revisions_since_backup(backups)
-    if backups.newest and archive.is_active(now):
-        stored = archive.stored if archiver_status.is_whole(backups, archive) else 0
-        revisions = max(archive.head - max(stored, backups.newest_revision), 0)
+    revisions = _revisions_since_backup(keeper)
+    if keeper.backups.newest and archive.is_active(now):
+        stored = archive.stored if archiver_status.is_whole(keeper, archive) else 0
+        revisions = max(archive.head - max(stored, keeper.backups.newest_revision), 0)
     text = "Revisions that are in neither a backup nor the archive. +Inf without a backup."
     yield _optional("etcd_charm_unsaved_revisions", text, revisions)
 
 
-def _revisions_since_backup(status: keeper_files.Status) -> float | None:
+def _revisions_since_backup(status: Status) -> float | None:
     """Return how many revisions the newest backup lacks, or None if that is unknown."""
-    if not status.newest:
+    if not status.backups.newest:
         return math.inf
-    if status.role == "blind" or not status.revision:
+    if status.scheduler.role == "blind" or not status.scheduler.revision:
         return None
     # The keeper reads the revision before it takes a backup, so the backup can be ahead.
-    return max(status.revision - status.newest_revision, 0)
+    return max(status.scheduler.revision - status.backups.newest_revision, 0)
 
 
-def _backups(
-    config: keeper_files.Config, status: keeper_files.Status, now: float
-) -> Iterator[str]:
+def _backups(storage: keeper_files.Storage, status: Status, now: float) -> Iterator[str]:
     text = "Age of the newest backup. +Inf if there is none, or its time is in the future."
-    yield _gauge("etcd_backup_age_seconds", text, _age(status.newest_at, now))
+    yield _gauge("etcd_backup_age_seconds", text, _age(status.backups.newest_at, now))
     text = "Time since the backups were last known to contain every write."
-    yield _gauge("etcd_backup_exposed_seconds", text, _age(status.covered_at(now), now))
+    yield _gauge("etcd_backup_exposed_seconds", text, _age(status.backups.covered_at(now), now))
     text = "Revisions written since the newest backup. Absent if this unit cannot tell."
     yield _optional("etcd_backup_revision_lag", text, _revisions_since_backup(status))
     text = "Age of the newest backup that was verified by a test restore. +Inf if there is none."
-    yield _gauge("etcd_backup_proven_age_seconds", text, _age(status.verified_at, now))
+    yield _gauge(
+        "etcd_backup_proven_age_seconds", text, _age(status.verification.verified_at, now)
+    )
     text = "Most seconds of writes that backups can miss: the interval plus a backup's duration."
     yield _gauge("etcd_backup_worst_case_seconds", text, status.worst_case)
-    yield _gauge("etcd_backup_stored", "Number of backups on the remote.", status.count)
+    yield _gauge("etcd_backup_stored", "Number of backups on the remote.", status.folder.count)
     text = "Backups, copies and segments that vanished before their time. Reported for a week."
-    yield _gauge("etcd_backup_vanished", text, status.vanished_count)
+    yield _gauge("etcd_backup_vanished", text, status.losses.vanished_count)
     text = "Whether the archive has a hole, or the last backup is in doubt. A backup ends both."
     yield _gauge("etcd_backup_needed", text, bool(status.backup_reason))
     text = "Whether this unit is elected to take the backups."
-    yield _gauge("etcd_backup_holder", text, status.role == "holder")
-    yield _gauge("etcd_backup_failures", "Consecutive failed backup attempts.", status.failures)
+    yield _gauge("etcd_backup_holder", text, status.scheduler.role == "holder")
+    yield _gauge(
+        "etcd_backup_failures", "Consecutive failed backup attempts.", status.scheduler.failures
+    )
     text = "Number of problems found with objects on the remote."
-    yield _gauge("etcd_backup_problems", text, len(status.problems))
+    yield _gauge("etcd_backup_problems", text, len(status.folder.problems))
     text = (
         "Whether backups have stopped because the folder lost the earlier backups (missing), or "
         "because the cluster went back in time (reverted)."
     )
-    causes = {each: status.mismatch == each for each in (missing.CAUSE, reverted.CAUSE)}
+    causes = {each: status.folder.mismatch == each for each in (missing.CAUSE, reverted.CAUSE)}
     yield _labelled("etcd_backup_mismatch", text, "cause", causes)
-    if config.copy:
+    if storage.copy:
         text = "Age of the newest backup on the secondary remote. +Inf if there is none."
-        yield _gauge("etcd_backup_copy_age_seconds", text, _age(status.copied_at, now))
+        yield _gauge("etcd_backup_copy_age_seconds", text, _age(status.secondary.copied_at, now))
         text = "Verified backups that are not yet copied to the secondary remote."
-        yield _gauge("etcd_backup_uncopied", text, status.uncopied)
+        yield _gauge("etcd_backup_uncopied", text, status.secondary.uncopied)
     messages = (
-        ("backup", status.error or status.write_denial),
-        ("proof", status.verification_error),
-        ("copy", status.copy_error),
+        ("backup", status.scheduler.error or status.folder.write_denial),
+        ("proof", status.verification.verification_error),
+        ("copy", status.secondary.copy_error),
     )
     text = "Error of the last backup, verification (proof) or copy. Absent if it succeeded."
     labels = ({"of": of, "error": error[:_MAX_ERROR_LENGTH]} for of, error in messages if error)
@@ -318,27 +323,34 @@ def _backups(
 
 
 def _archive(
-    config: keeper_files.Config,
-    backups: keeper_files.Status,
+    storage: keeper_files.Storage,
+    options: keeper_files.BackupOptions,
+    keeper: Status,
     status: archiver_status.ArchiverStatus,
     now: float,
 ) -> Iterator[str]:
     """Yield the archive's metrics. Only the unit that runs the archiver reports its progress."""
     text = "Configured time between uploads to the change archive. Absent if archiving is off."
-    yield _gauge("etcd_archive_interval_seconds", text, config.archive_interval)
+    yield _gauge("etcd_archive_interval_seconds", text, options.archive_interval)
     text = "Age of the archive's newest verified point, or of its start if none is verified."
-    verified = schedule.latest_past_time((backups.archive_verified_at, backups.archive_since), now)
+    verified = schedule.latest_past_time(
+        (keeper.verification.archive_verified_at, keeper.archive.archive_since), now
+    )
     yield _gauge("etcd_archive_proven_age_seconds", text, _age(verified or 0.0, now))
     if not status.is_active(now):
         return
-    if config.copy:
+    if storage.copy:
         text = "Age of the newest change on the secondary remote. +Inf if there is none."
-        yield _gauge("etcd_archive_copy_age_seconds", text, _age(backups.changes_copied_at, now))
+        yield _gauge(
+            "etcd_archive_copy_age_seconds", text, _age(keeper.secondary.changes_copied_at, now)
+        )
     text = "Age of the oldest change that is not uploaded yet, or 0 if all are uploaded."
     yield _gauge("etcd_archive_lag_seconds", text, status.lag(now))
-    if backups.window_since:
+    if keeper.archive.window_since:
         text = "How far back any point in time can be restored, without a gap."
-        yield _gauge("etcd_archive_window_seconds", text, max(now - backups.window_since, 0.0))
+        yield _gauge(
+            "etcd_archive_window_seconds", text, max(now - keeper.archive.window_since, 0.0)
+        )
     text = "Revisions that are not uploaded yet."
     yield _gauge("etcd_archive_lag_revisions", text, max(status.head - status.stored, 0))
     yield _gauge("etcd_archive_pending", "Segments waiting to be uploaded.", status.pending)

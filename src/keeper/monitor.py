@@ -111,7 +111,7 @@ class ClusterMonitor:
         """
         config = inputs.config
         try:
-            found = probe_members(self._connect(config))
+            found = probe_members(self._connect(config.connection))
         except (ValueError, OSError, errors.EtcdError):
             self._connected_at = -math.inf  # The port may have changed.
             self._notice_own_member(inputs, responds=False)
@@ -126,17 +126,17 @@ class ClusterMonitor:
         if found.problems != self._reported:
             if self._reported_at is None or now - self._reported_at >= self._gap:
                 self._report(found, now)
-        elif config.is_leader and found.unreachable and self._recheck_due(now):
+        elif config.identity.is_leader and found.unreachable and self._recheck_due(now):
             self._trigger_hook()
             self._rechecked_at = now
         return _POLL_INTERVAL
 
-    def _connect(self, config: keeper_files.Config) -> Client:
+    def _connect(self, connection: keeper_files.Connection) -> Client:
         if self._client and self._clock() - self._connected_at < _RECONNECT:
             return self._client
         if self._client:
             self._client.close()
-        self._client = Client([config.local], config.tls, _LOCAL_TIMEOUT)
+        self._client = Client([connection.local], connection.tls, _LOCAL_TIMEOUT)
         self._connected_at = self._clock()
         return self._client
 
@@ -219,10 +219,10 @@ class AuthWatch:
         recorded = inputs.auth_recorded
         if recorded == self._recorded and time.monotonic() < self._paused_until:
             return
-        if not inputs.config.is_leader:
+        if not inputs.config.identity.is_leader:
             return
         try:
-            with worker.cluster_from_config(inputs.config).client() as client:
+            with worker.cluster_from_config(inputs.config.connection).client() as client:
                 enabled = client.auth_enabled()
         except (ValueError, errors.EtcdError) as error:  # the unit's status already shows these
             log.debug("Cannot determine whether authentication is enabled: %s", error)

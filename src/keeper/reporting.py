@@ -84,7 +84,7 @@ def backup_problem(now: float) -> str:
     status = keeper_status.FILE.read()
     # A restore or a recovery has just replaced the cluster that the status describes.
     config = keeper_files.read_config()
-    replaced = config and status.generation not in (0, config.generation)
+    replaced = config and status.generation not in (0, config.lineage.generation)
     if replaced and not keeper_files.is_reload_overdue(now):
         return ""
     archive = archiver_status.FILE.read()

@@ -175,9 +175,9 @@ def record_size(inputs: Inputs, path: pathlib.Path = trend.FILE.path) -> None:
     # The monitor reports an etcd that does not respond. A measurement that is missing for that
     # reason, or because the root disk is full, does no harm.
     with contextlib.suppress(ValueError, OSError, errors.EtcdError):
-        config = inputs.config
-        with Client([config.local], config.tls) as client:
-            status = client.status(config.local)
+        connection = inputs.config.connection
+        with Client([connection.local], connection.tls) as client:
+            status = client.status(connection.local)
             # The revision in the status would be stale on a member without quorum.
             revision = client.revision()
         in_use = status.db_in_use or status.db_size

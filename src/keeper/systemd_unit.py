@@ -65,7 +65,7 @@ def ensure(
         copy: the secondary remote, or None if there is none.
     """
     files.ensure_dir(keeper_status.FILE.path.parent)
-    left_folder.record_move(config.folder, settings, copy)
+    left_folder.record_move(config.storage.folder, settings, copy)
     # Write the secrets first, because the keeper reads them again when their fingerprints change.
     keeper_files.update(
         keeper_files.SECRETS,
@@ -74,23 +74,24 @@ def ensure(
         copy=copy,
         keys=keys or keeper_files.SECRETS.read().keys,
     )
-    config = structs.replace(
-        config,
-        charm_dir=str(charm_dir),
+    storage = structs.replace(
+        config.storage,
         secrets=str(keeper_files.SECRETS),
         remote=settings.fingerprint if settings else "",
         copy=copy.fingerprint if copy else "",
         keys=keys.fingerprint,
     )
+    identity = structs.replace(config.identity, charm_dir=str(charm_dir))
+    config = structs.replace(config, identity=identity, storage=storage)
     keeper_files.update(keeper_files.INPUTS, optional_config=config)
     text = unit_text(
         charm_dir,
-        config.memory,
-        config.workdir,
+        config.workspace.memory,
+        config.workspace.workdir,
         settings,
         copy,
-        metrics_port=config.metrics_port,
-        has_standby=bool(config.export_fingerprint),
+        metrics_port=config.monitoring.metrics_port,
+        has_standby=bool(config.standby.export_fingerprint),
     )
     renewed = systemd.ensure_services({UNIT: text})
     if renewed or not systemd.service_active(UNIT):

@@ -82,7 +82,9 @@ class StallWatchdog:
 
     def check(self, inputs: keeper_files.Inputs) -> float:
         """Check once, and return the seconds until the next check."""
-        sample = None if service.blocks_clients() else self._sample_if_stalled(inputs.config)
+        sample = (
+            None if service.blocks_clients() else self._sample_if_stalled(inputs.config.connection)
+        )
         pid = fault_reports.ready_pid() if sample else 0
         if pid != self._pid:
             self._samples.clear()
@@ -103,28 +105,28 @@ class StallWatchdog:
             return Fault.NONE
         return stall.diagnose(samples[0], sample, sample.at - self._began)
 
-    def _sample_if_stalled(self, config: keeper_files.Config) -> stall.StallSample | None:
+    def _sample_if_stalled(self, connection: keeper_files.Connection) -> stall.StallSample | None:
         """Return a sample if a request to this unit's member times out, otherwise None.
 
         A learner and a member without a leader never serve reads, so they are not stalled.
         """
-        with Client([config.local], config.tls, _DEADLINE) as online:
+        with Client([connection.local], connection.tls, _DEADLINE) as online:
             began = time.monotonic()
             try:
-                status = online.status(config.local)
+                status = online.status(connection.local)
             except errors.EtcdError:
                 timed_out = time.monotonic() - began >= _DEADLINE
                 return (
-                    stall.take_sample(online, config.local, None, self._size)
+                    stall.take_sample(online, connection.local, None, self._size)
                     if timed_out
                     else None
                 )
             self._size = status.db_size
             if status.learner or not status.leader:
                 return None
-            if online.read_revisions({status.member_id: config.local}, _DEADLINE):
+            if online.read_revisions({status.member_id: connection.local}, _DEADLINE):
                 return None
-            return stall.take_sample(online, config.local, status)
+            return stall.take_sample(online, connection.local, status)
 
 
 def choose_hash_interval(size: int) -> float:
@@ -188,14 +190,14 @@ class DataWatchdog:
         return _REVISION_INTERVAL
 
     def _compare(self, config: keeper_files.Config) -> None:
-        root = DataRoot(config.data_root)
+        root = DataRoot(config.workspace.data_root)
         was_serving = self._was_serving
         self._was_serving = False
-        with Client([config.local], config.tls) as online:
-            here = online.status(config.local)
+        with Client([config.connection.local], config.connection.tls) as online:
+            here = online.status(config.connection.local)
             if fault_reports.DATA.read().member_id != here.member_id:
                 fault_reports.write(fault_reports.DATA, fault_reports.FaultReport())
-            self._copy.notice_transfer(root, online.metrics(config.local))
+            self._copy.notice_transfer(root, online.metrics(config.connection.local))
             found = online.observe(here)
             self._give_way_to_defrag(found.members, was_serving)
             comparison = found.comparison
@@ -211,14 +213,18 @@ class DataWatchdog:
         elif any("NOSPACE" in error for error in here.errors):  # No attempt, so no back-off.
             self._problem = consistency.NO_SPACE
         elif self._copy_check_due(root, comparison):
-            fault = self._compare_hashes(config, comparison, here.cluster_id, with_all=True)
+            fault = self._compare_hashes(
+                config.connection, config.workspace, comparison, here.cluster_id, with_all=True
+            )
         elif self._hash_due(comparison, here.member_id):
-            fault = self._compare_hashes(config, comparison, here.cluster_id)
+            fault = self._compare_hashes(
+                config.connection, config.workspace, comparison, here.cluster_id
+            )
         if fault is not None:
             fault_reports.write(
                 fault_reports.DATA, fault_reports.FaultReport(fault, here.member_id)
             )
-        self._report(config, comparison, here)
+        self._report(config.lineage, config.connection, comparison, here)
 
     def _give_way_to_defrag(self, members: Iterable[Member], was_serving: bool) -> None:
         """Postpone routine comparisons, whose snapshots would burden the members that serve."""
@@ -258,7 +264,7 @@ class DataWatchdog:
         fails verification, or the members' revisions differ and no majority agrees.
         """
         suspicious = comparison.disputed or bool(
-            keeper_status.FILE.at(self._status).read().verification_error
+            keeper_status.FILE.at(self._status).read().verification.verification_error
         )
         new_sign = suspicious and not self._suspicious
         self._suspicious = suspicious
@@ -268,7 +274,8 @@ class DataWatchdog:
 
     def _compare_hashes(
         self,
-        config: keeper_files.Config,
+        connection: keeper_files.Connection,
+        workspace: keeper_files.Workspace,
         comparison: Comparison,
         cluster_id: int,
         *,
@@ -278,7 +285,7 @@ class DataWatchdog:
         began = time.time()
         timeout = 4 * copy_hashes.estimate_timeout(comparison.voters)
         verdict = worker.check_member(
-            worker.cluster_from_config(config), timeout, with_all=with_all
+            worker.cluster_from_config(connection), timeout, with_all=with_all
         )
         self._problem = verdict.problem
         if verdict.fault is Fault.NONE:
@@ -286,7 +293,7 @@ class DataWatchdog:
             self._agreed = verdict.hash and AgreedHash(cluster_id, verdict.hash, time.time())
         all_equal = {member.id for member in comparison.voters} <= set(verdict.confirmed)
         if with_all and all_equal:
-            self._copy.confirm(DataRoot(config.data_root))
+            self._copy.confirm(DataRoot(workspace.data_root))
         if verdict.fault is Fault.NONE and (all_equal or not with_all):
             self._not_before = 0.0
             self._backoff.reset()
@@ -298,7 +305,11 @@ class DataWatchdog:
         return verdict.fault
 
     def _report(
-        self, config: keeper_files.Config, comparison: Comparison, here: EndpointStatus
+        self,
+        lineage: keeper_files.Lineage,
+        connection: keeper_files.Connection,
+        comparison: Comparison,
+        here: EndpointStatus,
     ) -> None:
         """Publish when the check is overdue. A member with a known fault has had its check."""
         self._deadline = 0.0
@@ -308,9 +319,12 @@ class DataWatchdog:
         report = check_reports.CheckReport(self._deadline, self._problem, self._agreed)
         check_reports.write(report)
         overdue = bool(report.overdue(time.time()))
-        if (overdue or self._announced) and not config.takeover:
+        if (overdue or self._announced) and not lineage.takeover:
             self._announced = True  # A request that fails may still take effect.
-            with contextlib.suppress(errors.EtcdError), Client([config.local], config.tls) as own:
+            with (
+                contextlib.suppress(errors.EtcdError),
+                Client([connection.local], connection.tls) as own,
+            ):
                 check_reports.announce(own, here.member_id, overdue=overdue)
                 self._announced = overdue
 

@@ -85,6 +85,8 @@ class Codec[RecordT: msgspec.Struct]:
         sparse: omit fields that have their default value.
         without: fields that are not stored. The caller of `read` supplies them, or they get their
             default.
+        flat: the fields that hold records only group the record's values. The fields of those
+            parts are stored as top-level fields, so their names must differ from each other.
     """
 
     def __init__(
@@ -96,17 +98,22 @@ class Codec[RecordT: msgspec.Struct]:
         names: Mapping[str, str] | None = None,
         sparse: bool = False,
         without: tuple[str, ...] = (),
+        flat: bool = False,
     ):
         self._kind = kind
         self._forms = dict(forms or {})
         self._otherwise = otherwise
         self._sparse = sparse
-        stored = (name for name in kind.__struct_fields__ if name not in without)
+        self._parts = list_parts(kind) if flat else {}
+        fields = (name for top in kind.__struct_fields__ for name in self._parts.get(top, (top,)))
+        stored = (name for name in fields if name not in without)
         self._keys = {name: (names or {}).get(name, name) for name in stored}
 
     def to_object(self, record: RecordT) -> dict[str, Any]:
         """Return the record as an object for `json.dumps`."""
         values = _to_builtins(record, self._sparse)
+        for part in self._parts:
+            values |= values.pop(part, {})
         for name, form in self._forms.items():
             if form.hexadecimal and values.get(name) is not None:
                 values[name] = f"{values[name]:x}"
@@ -136,6 +143,8 @@ class Codec[RecordT: msgspec.Struct]:
                 if not isinstance(digits, str) or not _HEXADECIMAL.fullmatch(digits):
                     raise self._error(name)
                 values[name] = int(digits, 16)
+        for part, names in self._parts.items():
+            values[part] = {name: values.pop(name) for name in names if name in values}
         try:
             record = msgspec.convert(values | given, self._kind)
         except (msgspec.ValidationError, ValueError) as error:
@@ -174,6 +183,15 @@ class Codec[RecordT: msgspec.Struct]:
 
     def _error(self, name: str, problem: str = "invalid") -> InputError:
         return InputError(f"field {self._keys.get(name, name)} is {problem}")
+
+
+def list_parts(kind: type[msgspec.Struct]) -> dict[str, tuple[str, ...]]:
+    """Return the field names of each part of a flat record. See `Codec`."""
+    return {
+        field.name: field.type.__struct_fields__
+        for field in structs.fields(kind)
+        if hasattr(field.type, "__struct_fields__")
+    }
 
 
 def _non_defaults(record: msgspec.Struct) -> dict[str, Any]:

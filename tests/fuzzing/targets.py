@@ -447,7 +447,9 @@ def _read_keeper_config(raw: bytes, _: pathlib.Path) -> None:
 
 
 def _statuses() -> list[bytes]:
-    status = keeper_files.Status(at=1.0, unit="etcd/0", role="holder", problems=("x",), newest="n")
+    status = keeper_config.status(
+        at=1.0, unit="etcd/0", role="holder", problems=("x",), newest="n"
+    )
     return [status.to_json().encode()]
 
 

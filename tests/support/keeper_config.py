@@ -1,4 +1,7 @@
-"""Build the keeper's configuration and status for tests."""
+"""Build the keeper's configuration and status for tests.
+
+The builders, and `any_record.replace`, take the fields of every part as plain keywords.
+"""
 
 from __future__ import annotations
 
@@ -6,7 +9,9 @@ from typing import TYPE_CHECKING, Any
 
 from backup import keeper_files
 from backup.keeper_files import INPUTS, SECRETS
+from backup.keeper_status import Status
 from cluster.model.mode import Mode
+from support.any_record import replace
 
 if TYPE_CHECKING:
     import pathlib
@@ -31,19 +36,19 @@ def build(
         folder: where the working directory and the secrets are.
         changes: other fields to set.
     """
-    given: dict[str, Any] = {"endpoints": (local,), "remote": "remote", "secrets": str(SECRETS)}
+    config = keeper_files.Config(
+        keeper_files.Identity(unit, unit.replace("/", "-")),
+        keeper_files.Lineage(generation=1, token="t"),
+        keeper_files.Connection((local,), local, "ca", "cert", "key"),
+        keeper_files.Storage("here", str(SECRETS), remote="remote"),
+        keeper_files.BackupOptions(interval=0.0, retention=""),
+    )
+    given: dict[str, Any] = {}
     if tls is not None:
         given |= {"ca": str(tls.ca), "cert": str(tls.cert), "key": str(tls.key)}
     if folder is not None:
         given |= {"workdir": str(folder / "work"), "secrets": str(SECRETS.inside(folder))}
-    plain: dict[str, Any] = {
-        "ca": "ca", "cert": "cert", "key": "key", "generation": 1, "token": "t", "folder": "here",
-        "interval": 0.0, "retention": "",
-    }  # fmt: skip
-    member = unit.replace("/", "-")
-    return keeper_files.Config(
-        unit=unit, member=member, local=local, **{**plain, **given, **changes}
-    )
+    return replace(config, **given | changes)
 
 
 def inputs(config: keeper_files.Config, **changes: Any) -> keeper_files.Inputs:
@@ -66,11 +71,16 @@ def write_secrets(folder: pathlib.Path, **changes: Any) -> None:
     keeper_files.update(SECRETS.inside(folder), **changes)
 
 
-def healthy_status(now: float, **changes: Any) -> keeper_files.Status:
+def status(**changes: Any) -> Status:
+    """Return the status of a keeper that has done nothing, with these fields set."""
+    return replace(Status(), **changes)
+
+
+def healthy_status(now: float, **changes: Any) -> Status:
     """Return a healthy status: the newest backup is ten minutes old, and one is verified."""
     plain: dict[str, Any] = {
         "at": now, "unit": "etcd/0", "role": "holder", "interval": 3600.0, "count": 3,
         "newest": "b", "newest_at": now - 600, "newest_revision": 90, "newest_seconds": 20.0,
         "revision": 100, "verified_id": "a", "verified_at": now - 7200,
     }  # fmt: skip
-    return keeper_files.Status(**{**plain, **changes})
+    return status(**plain | changes)

@@ -15,6 +15,7 @@ import errors
 from backup import keeper_files, keeper_status, worker
 from backup.catalog.signing import Keys
 from backup.continuity.assessment import Stored, assess
+from backup.keeper_status import Status
 from backup.verify import InconclusiveError, Verification
 from keeper import host
 from keeper.backups.copy_policy import CopyJob
@@ -106,7 +107,7 @@ class Unit:
     def __init__(self, folder: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
         self.now = time.time()
         self.jumped = 0.0  # how far the clock was set forward
-        self.hooks: list[keeper_files.Status] = []  # what each triggered hook would read
+        self.hooks: list[Status] = []  # what each triggered hook would read
         self.etcd, self.store = Etcd(), memory_store.Store()
         self.verifications: list[int] = []
         self.refusal: errors.EtcdError | None = None
@@ -115,7 +116,7 @@ class Unit:
         self.cancellations: list[threading.Event] = []
         monkeypatch.setattr(time, "time", lambda: self.now)
         monkeypatch.setattr(time, "monotonic", lambda: self.now - self.jumped)
-        monkeypatch.setattr(keeper_files.Config, "root", lambda _: self.store)
+        monkeypatch.setattr(keeper_files.Storage, "root", lambda _: self.store)
         self.member = host.EtcdAccess(folder / "lock")
         self.member.back_up = lambda *_: self.take()
         self.member.blocks_clients = lambda: self.closed
@@ -163,7 +164,7 @@ class Unit:
             raise self.refusal
         return Verification(manifest.revision, 1, 9, 1, matched=True, seconds=1.0, memory=0)
 
-    def advance(self, seconds: float, every: float = 60.0) -> keeper_files.Status:
+    def advance(self, seconds: float, every: float = 60.0) -> Status:
         """Run the scheduler's steps, at least a simulated minute apart."""
         until = self.now + seconds
         while self.now < until:
@@ -173,7 +174,7 @@ class Unit:
             self.now += every
         return self.keeper.status
 
-    def prune(self, **options: object) -> keeper_files.Status:
+    def prune(self, **options: object) -> Status:
         """Have the scheduler take a backup with these options, after which it prunes."""
         self.reconfigure(**{"interval": 10.0, "verify_every": 0} | options)
         self.now += 10
@@ -197,7 +198,7 @@ class Owner(Unit):
     def take(self) -> Manifest:
         return memory_store.add(self.store, 0, self.etcd.written, KEYS)
 
-    def reach(self, revision: int) -> keeper_files.Status:
+    def reach(self, revision: int) -> Status:
         self.etcd.written = revision
         return self.advance(2 * INTERVAL)
 
@@ -207,6 +208,6 @@ class Owner(Unit):
 
 def build_copy_job(config, store, *, elected=True, needed=frozenset()) -> CopyJob:
     """Return the input of a round of copying from `store`."""
-    listing = memory_store.folder(store, config.signing_keys()).read()
-    stored = Stored(config.folder, listing, has_keys=bool(config.keys))
+    listing = memory_store.folder(store, config.storage.signing_keys()).read()
+    stored = Stored(config.storage.folder, listing, has_keys=bool(config.storage.keys))
     return CopyJob(config, assess(stored, config.claimant, 7), elected, needed)

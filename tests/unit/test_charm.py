@@ -350,9 +350,9 @@ def test_full_disk_does_not_fail_hook(context: testing.Context, monkeypatch: pyt
 
 def test_keeper_config_has_units_and_port(context: testing.Context):
     with context(context.on.update_status(), state(config={"metrics-port": 9381})) as manager:
-        config = manager.charm.build_backups(manager.charm.build_node())._keeper_config()
-    assert config.units == 3
-    assert config.metrics_port == 9381
+        config = manager.charm.build_backups(manager.charm.build_node())._keeper_config("here")
+    assert config.identity.units == 3
+    assert config.monitoring.metrics_port == 9381
     assert keeper_files.Config.from_json(config.to_json()) == config
 
 

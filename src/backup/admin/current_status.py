@@ -19,7 +19,8 @@ from backup.continuity import promise, reverted, summary
 from backup.continuity.assessment import Assessment, Stored, assess
 from backup.continuity.missing import FolderMemory
 from backup.continuity.promise import Promise, Reading
-from backup.keeper_files import Config, Status
+from backup.keeper_files import Config
+from backup.keeper_status import Status
 from backup.pitr.archive import Archive, Segment
 from backup.remote.error_map import RemoteError
 from backup.remote.rclone import Remote
@@ -82,10 +83,12 @@ def read(
 
 def assess_folder(config: Config, remote: Remote, cluster_id: int = 0) -> Assessment:
     """List and assess the keeper's folder on a remote. Raise `RemoteError` if that fails."""
-    listing = config.catalog(remote).read()
-    file = FolderMemory(keeper_files.FOLDERS, remote.settings, config.folder)
+    listing = config.storage.catalog(remote).read()
+    file = FolderMemory(keeper_files.FOLDERS, remote.settings, config.storage.folder)
     memory = file.read(remote.location)
-    stored = Stored(config.folder, listing, memory=memory, has_keys=bool(config.keys))
+    stored = Stored(
+        config.storage.folder, listing, memory=memory, has_keys=bool(config.storage.keys)
+    )
     return assess(stored, config.claimant, cluster_id)
 
 
@@ -93,30 +96,33 @@ def _check(
     config: Config, status: Status, cluster_id: int, readings: tuple[Reading, ...], uploaded: int
 ) -> Iterator[CurrentStatus]:
     """Yield the result for the backups, and then one with the archive, which takes longer."""
-    remote = config.root()
+    remote = config.storage.root()
     found = assess_folder(config, remote, cluster_id)
-    is_current = status.generation == config.generation
-    if is_current and status.mismatch == reverted.CAUSE and not found.denial:
+    is_current = status.generation == config.lineage.generation
+    if is_current and status.folder.mismatch == reverted.CAUSE and not found.denial:
         yield CurrentStatus(status, Promise())  # The store has refused to record the revert.
         return
     now = time.time()
     status = summary.summarise(status, found, now)
     # The store may have refused to record which backup failed.
-    damaged = {m.id for m in found.current if status.verification_error and not m.verified_at}
+    damaged = {
+        m.id for m in found.current if status.verification.verification_error and not m.verified_at
+    }
     backed_up = CurrentStatus(status, promise.find(found, now, damaged, readings))
-    if not config.archive_interval or found.newest is None:
+    if not config.backups.archive_interval or found.newest is None:
         yield backed_up
         return
     yield structs.replace(backed_up, problem=f"it took more than {ARCHIVE_TIMEOUT:.0f} s")
 
-    archive = Archive(remote, config.folder, keys=config.signing_keys())
+    archive = Archive(remote, config.storage.folder, keys=config.storage.signing_keys())
     found = found.with_segments(archive.list_segments(cluster_id))
-    with create.work_directory(pathlib.Path(config.workdir)) as folder:
+    with create.work_directory(pathlib.Path(config.workspace.workdir)) as folder:
         intact = _download(archive, found, damaged, folder)
         archived = _find_readings(intact, folder)
     reached = promise.find(found, time.time(), damaged, (*readings, *archived), uploaded)
     unread = len(set(promise.list_needed(found, damaged)) - set(intact))
-    yield CurrentStatus(structs.replace(status, hole_end=reached.hole_end), reached, "", unread)
+    checked = structs.replace(status.archive, hole_end=reached.hole_end)
+    yield CurrentStatus(structs.replace(status, archive=checked), reached, "", unread)
 
 
 def _download(

@@ -185,7 +185,10 @@ class Operations(msgspec.Struct, frozen=True):
             if start_over:
                 catalog.write_deletions(Deletions(listing.deletions.ids, time.time()))
             keeper = keeper_status.FILE.read()
-            verifies = keeper.role in ("holder", "candidate") and not keeper.inconclusive_error
+            verifies = (
+                keeper.scheduler.role in ("holder", "candidate")
+                and not keeper.verification.inconclusive_error
+            )
             taken = create.create_backup(
                 client,
                 self.cluster,

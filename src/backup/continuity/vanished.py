@@ -17,6 +17,7 @@ from backup.catalog import listing as catalog_listing
 from backup.catalog import manifest
 from backup.continuity import expiry
 from backup.continuity.assessment import assess
+from backup.keeper_status import Losses
 from backup.pitr import pruning, recovery_points
 from values import durations
 
@@ -24,8 +25,7 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Mapping, Sequence
 
     from backup.continuity.assessment import Assessment
-    from backup.keeper_files import Config
-    from backup.keeper_status import Status
+    from backup.keeper_files import BackupOptions
     from backup.pitr.archive import Segment
 
 REPORTED = durations.WEEK
@@ -35,13 +35,13 @@ _MAX_IDS = 1000
 
 
 def update(
-    status: Status,
+    losses: Losses,
     before: Assessment | None,
     now: Assessment,
-    config: Config,
+    options: BackupOptions,
     copies: Collection[str] = (),
-) -> Status:
-    """Return the status after a listing. `before` is this unit's previous one, if it is elected.
+) -> Losses:
+    """Return the losses after a listing. `before` is this unit's previous one, if it is elected.
 
     Other units may have other options for a while, so they notice only a folder that is emptied.
 
@@ -56,30 +56,29 @@ def update(
     # After an acceptance, the folder is empty until the action's backup arrives.
     if now.is_emptied and seen and seen.newest and not deletions.accepted_at:
         found.add(seen.newest)
-    if _fits_rule(found, now, config):
+    if _fits_rule(found, now, options):
         found.clear()
-    is_open = deletions.accepted_at < status.vanished_at > at - REPORTED
-    known = set(status.vanished) if is_open else set[str]()
+    is_open = deletions.accepted_at < losses.vanished_at > at - REPORTED
+    known = set(losses.vanished) if is_open else set[str]()
     found -= {*known, *deletions.ids}
     present = {each.id for each in listing.manifests}
     lost_copies = len(present.intersection(copies))
-    return structs.replace(
-        status,
+    return Losses(
         vanished=tuple(sorted((known | found) - present)[-_MAX_IDS:]),
-        vanished_copies=(status.vanished_copies if is_open else 0) + lost_copies,
-        vanished_segments=status.vanished_segments if is_open else 0,
-        vanished_at=at if found or lost_copies else status.vanished_at,
+        vanished_copies=(losses.vanished_copies if is_open else 0) + lost_copies,
+        vanished_segments=losses.vanished_segments if is_open else 0,
+        vanished_at=at if found or lost_copies else losses.vanished_at,
     )
 
 
-def find_copies(before: Assessment, now: Assessment, config: Config) -> set[str]:
+def find_copies(before: Assessment, now: Assessment, options: BackupOptions) -> set[str]:
     """Return the IDs of the backups that have left the secondary remote between two listings."""
     found = _find_gone(before, now) if _is_comparable(before, now) else set[str]()
-    return set() if _fits_rule(found, now, config) else found
+    return set() if _fits_rule(found, now, options) else found
 
 
 def count_segments(
-    known: Mapping[int, float], listed: Sequence[Segment], config: Config, now: float
+    known: Mapping[int, float], listed: Sequence[Segment], options: BackupOptions, now: float
 ) -> int:
     """Return how many known segments have a last revision that the archive no longer has.
 
@@ -87,7 +86,7 @@ def count_segments(
     the cluster's archive, sorted by name. If `archive-retention` keeps everything, an expiry rule
     may delete what is a day old.
     """
-    since = now - (config.archive_retention or durations.DAY)
+    since = now - (options.archive_retention or durations.DAY)
     ends = sorted(each.ended for each in listed)
     if len(ends) > pruning.MAX_SEGMENTS // 2:  # Their number may have expired the oldest.
         since = max(since, ends[-(pruning.MAX_SEGMENTS // 2)])
@@ -146,9 +145,9 @@ def _find_gone(before: Assessment, now: Assessment) -> set[str]:
     return {each.id for each in gone if not old.doubt(each)} - expired
 
 
-def _fits_rule(gone: Collection[str], now: Assessment, config: Config) -> bool:
+def _fits_rule(gone: Collection[str], now: Assessment, options: BackupOptions) -> bool:
     """Return whether an expiry rule, as the manual describes it, explains a loss."""
-    needed = max(config.interval, config.archive_retention if config.archive_interval else 0.0)
+    needed = max(options.interval, options.archive_retention if options.archive_interval else 0.0)
     latest = now.listing.listed_at - needed - durations.DAY
     oldest = min(map(now.listing.time_of, now.listing.manifests), default=latest)
     is_old = max(gone, default="") < _stamp(min(latest, oldest + _RULE_SLACK))

@@ -125,8 +125,8 @@ def _metrics() -> str:
     """
     with AdminConfig.read().client() as client:
         config = keeper_files.read_config()
-        if config and config.metrics_port:
-            url = etcd_config.url(keeper_files.METRICS_HOST, config.metrics_port)
+        if config and config.monitoring.metrics_port:
+            url = etcd_config.url(keeper_files.METRICS_HOST, config.monitoring.metrics_port)
             with contextlib.suppress(ValueError, errors.EtcdError):
                 return client.metrics(url)
         return client.metrics(client.endpoints[0])

@@ -48,7 +48,7 @@ class AdminHost(msgspec.Struct):
     @property
     def caller(self) -> str:
         """See `Host`."""
-        unit = keeper_files.INPUTS.read().config.unit
+        unit = keeper_files.INPUTS.read().config.identity.unit
         person = os.environ.get("SUDO_USER", "")
         return f"{person} on {unit}" if person.isprintable() and person else unit
 
@@ -61,31 +61,33 @@ class AdminHost(msgspec.Struct):
         config = keeper_files.INPUTS.read().config
         chosen = keeper_files.SECRETS.read().chosen
         remote = None
-        if (chosen or config.remote) and not config.unavailable_reason:
-            remote = rclone.Remote(chosen) if chosen else config.root()
+        if (chosen or config.storage.remote) and not config.storage.unavailable_reason:
+            remote = rclone.Remote(chosen) if chosen else config.storage.root()
         return Operations(
             remote=remote,
-            unavailable_reason=config.unavailable_reason or keeper_files.NO_REMOTE,
-            local=LocalCatalog(config.unit, config.data_root),
-            folder=config.folder,
-            about=create.Origin(config.unit, config.data_root, config.highest_revision)
-            if config.token
+            unavailable_reason=config.storage.unavailable_reason or keeper_files.NO_REMOTE,
+            local=LocalCatalog(config.identity.unit, config.workspace.data_root),
+            folder=config.storage.folder,
+            about=create.Origin(
+                config.identity.unit, config.workspace.data_root, config.lineage.highest_revision
+            )
+            if config.lineage.token
             else None,
-            workdir=pathlib.Path(config.workdir),
-            keys=config.signing_keys(),
+            workdir=pathlib.Path(config.workspace.workdir),
+            keys=config.storage.signing_keys(),
             claimant=config.claimant,
-            compact=config.compact,
-            archives=bool(config.archive_interval),
-            copy=config.copy_root() if remote else None,
+            compact=config.backups.compact,
+            archives=bool(config.backups.archive_interval),
+            copy=config.storage.copy_root() if remote else None,
             cluster=structs.replace(
-                worker.cluster_from_config(config), tls=admin_command.admin_tls()
+                worker.cluster_from_config(config.connection), tls=admin_command.admin_tls()
             ),
         )
 
     def expiries(self) -> Mapping[str, float]:
         """See `Host`."""
         config = keeper_files.read_config()
-        return dict(config.certificates) if config else {}
+        return dict(config.monitoring.certificates) if config else {}
 
     def say(self, message: str) -> None:
         """See `Host`."""

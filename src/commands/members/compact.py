@@ -26,7 +26,7 @@ def compact(host: Host, revision: int, physical: bool, force: bool) -> CommandRe
     with host.client() as client:
 
         def check(chosen: int) -> None:
-            if config and config.archive_interval and not config.off and not force:
+            if config and config.backups.archive_interval and not config.off and not force:
                 _await_archive(host, config, client, chosen)
 
         done = compact_defrag.compact(client, revision, physical, check)
@@ -50,11 +50,11 @@ def _await_archive(host: Host, config: keeper_files.Config, client: Client, revi
     def is_archived() -> bool:
         nonlocal reach
         upload_request.send(client)  # Repeated, in case another unit takes over the archive.
-        remote = config.root()
+        remote = config.storage.root()
         found = current_status.assess_folder(config, remote, cluster_id)
         if not found.is_owner:
             return True
-        archive = Archive(remote, config.folder, keys=config.signing_keys())
+        archive = Archive(remote, config.storage.folder, keys=config.storage.signing_keys())
         plan = found.with_segments(archive.list_segments(cluster_id)).plan_newest()
         reach = plan.revision if plan else 0
         return reach >= revision

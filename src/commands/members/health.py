@@ -93,7 +93,7 @@ def _check_cluster(host: Host, mode_keys: Mapping[str, str], now: float) -> Comm
     config = keeper_files.read_config()
     with host.client() as client:
         found = admin_health.check_health(
-            client, host.config.quota, days, config.free_bytes if config else None
+            client, host.config.quota, days, config.workspace.free_bytes if config else None
         )
         overdue = describe_overdue_checks(client, found, host.config.member, now)
         current = _check_remote(host, client, config, found)
@@ -185,9 +185,9 @@ def _check_remote(
     is_archiving = archiver.is_active(time.time()) and archiver.cluster_id == cluster_id
     uploaded = archiver.stored if is_archiving else 0
     current = current_status.read(config, status, cluster_id, readings, uploaded)
-    if readings and config.archive_interval and (promised := current.promise):
+    if readings and config.backups.archive_interval and (promised := current.promise):
         # Only the archiver's unit can tell lost segments from segments that are not uploaded yet.
-        is_late = readings[0].at - promised.until > 2 * config.archive_interval
+        is_late = readings[0].at - promised.until > 2 * config.backups.archive_interval
         if promised.hole_end or is_late:
             check_request.send(client)
     return current
@@ -199,14 +199,16 @@ def _describe_backups(
     """Return the results that describe the backups."""
     status = current.status
     if cluster.comparison and cluster.comparison.revisions:  # The keeper's is seconds old.
-        status = structs.replace(status, revision=max(cluster.comparison.revisions.values()))
+        revision = max(cluster.comparison.revisions.values())
+        scheduler = structs.replace(status.scheduler, revision=revision)
+        status = structs.replace(status, scheduler=scheduler)
     now = time.time()
     text = keeper_files.unresponsive_message(now) or status.summary(now)
     local = describe_local_snapshots(config, status, now) if config else ""
-    if config and not config.remote and _has_untested_remote():
+    if config and not config.storage.remote and _has_untested_remote():
         text = f"No backups are taken, because {_UNTESTED_REMOTE}"
     elif config and local and config.off:
-        text = "Scheduled backups to the remote are off" if config.remote else _NO_REMOTE
+        text = "Scheduled backups to the remote are off" if config.storage.remote else _NO_REMOTE
     lines = [text]
     archiver = archiver_status.FILE.read()
     if archiver.error or not current.problem:  # Otherwise it would vouch for an unchecked remote.
@@ -223,7 +225,7 @@ def _describe_backups(
 
 def _describe_risk(config: keeper_files.Config | None, current: CurrentStatus) -> str:
     """Return which writes a restore from the remote would lack."""
-    if config is None or not config.remote:
+    if config is None or not config.storage.remote:
         why = _UNTESTED_REMOTE if _has_untested_remote() else "there is no remote for backups"
         return f"all data, because {why}"
     if config.off:
@@ -326,11 +328,11 @@ def describe_overdue_checks(client: Client, health: Health, own: str, now: float
 
 
 def describe_local_snapshots(
-    config: keeper_files.Config, status: keeper_files.Status, now: float
+    config: keeper_files.Config, status: keeper_status.Status, now: float
 ) -> str:
     """Return the summary of local snapshots for `health`, or "" if there is nothing to say."""
-    snapshots = LocalStore(config.data_root).read()
-    enabled = config.takes_local_snapshots(status)
+    snapshots = LocalStore(config.workspace.data_root).read()
+    enabled = config.takes_local_snapshots(status.folder)
     if not snapshots and not enabled:
         return ""
     text = "None on this unit yet"
@@ -339,7 +341,7 @@ def describe_local_snapshots(
         text = f"{len(snapshots)} on this unit, the newest {age} old"
     if not enabled:
         text += ". No more are taken"
-    elif status.local_error:
-        text += f". The last attempt failed: {status.local_error}"
-    advice = "" if config.remote or _has_untested_remote() else ", so set up a remote"
+    elif status.snapshots.local_error:
+        text += f". The last attempt failed: {status.snapshots.local_error}"
+    advice = "" if config.storage.remote or _has_untested_remote() else ", so set up a remote"
     return f"{text}. They do not survive the loss of the machines{advice}"

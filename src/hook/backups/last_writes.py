@@ -62,17 +62,17 @@ def archive_replaced(kept: RetainedData) -> None:
     `kept` is this unit's data of that cluster.
     """
     config = keeper_files.read_config()
-    if config is None or config.off or not config.archive_interval or kept.stamp is None:
+    if config is None or config.off or not config.backups.archive_interval or kept.stamp is None:
         return
     data_dir = kept.path / inspection.ETCD_DIR
     if kept.stamp.describe_foreign(data_dir):
         return
-    if keeper_status.FILE.read().write_denial:  # the folder belongs to another application
+    if keeper_status.FILE.read().folder.write_denial:  # the folder belongs to another application
         return
     tail.warn_about_log(data_dir)
     try:
-        remote = config.root()
-        with create.work_directory(pathlib.Path(config.workdir)) as folder:
+        remote = config.storage.root()
+        with create.work_directory(pathlib.Path(config.workspace.workdir)) as folder:
             try:
                 _archive_tail(config, remote, data_dir, kept.stamp, folder)
             except RemoteError as error:
@@ -99,22 +99,22 @@ def save_before_removal(show: Callable[[str], None], *, only_if_running: bool = 
     """
     try:
         config = keeper_files.read_config()
-        if config is None or config.takeover:  # The old members of a takeover continue.
+        if config is None or config.lineage.takeover:  # The old members of a takeover continue.
             return
         deadline = DEADLINE.read()
         is_running = service.state() is Service.RUNNING
         if not is_running and (deadline == 0 or (deadline is None and only_if_running)):
             return
-        if (target := find_target(config)) is None:
+        if (target := find_target(config.storage, config.backups)) is None:
             return
         deadline = deadline or time.monotonic() + TIME_LIMIT
         with contextlib.suppress(OSError):  # A full disk must not cost the writes.
             DEADLINE.write(deadline)
         # `destroy-model` detaches a volume at once. An open folder keeps it from being unmounted.
-        with os.scandir(config.data_root):
+        with os.scandir(config.workspace.data_root):
             service.stop(last=True)
             if not is_running:  # It may have crashed.
-                tail.warn_about_log(DataRoot(config.data_root).etcd_dir)
+                tail.warn_about_log(DataRoot(config.workspace.data_root).etcd_dir)
             _save_with_retries(config, target, deadline, show)
     except (errors.Error, OSError) as error:
         log.warning("This unit's last writes were not saved: %s", disks.explain(error))
@@ -122,12 +122,14 @@ def save_before_removal(show: Callable[[str], None], *, only_if_running: bool = 
         DEADLINE.write(0.0)
 
 
-def find_target(config: keeper_files.Config) -> related_remote.Target | None:
+def find_target(
+    storage: keeper_files.Storage, options: keeper_files.BackupOptions
+) -> related_remote.Target | None:
     """Return where the last writes go, or None if this application takes no backups."""
-    if config.interval <= 0:  # Such as a drill, which may read another application's folder.
+    if options.interval <= 0:  # Such as a drill, which may read another application's folder.
         return None
-    if config.remote:
-        return related_remote.Target(config.root().settings, bool(config.archive_interval))
+    if storage.remote:
+        return related_remote.Target(storage.root().settings, bool(options.archive_interval))
     return related_remote.read_just_removed()
 
 
@@ -175,7 +177,7 @@ def save(config: keeper_files.Config, remote: rclone.Remote, *, archives: bool) 
         errors.EtcdError: the data is damaged, or contradicts the archive.
         RemoteError: the remote failed.
     """
-    root = DataRoot(config.data_root)
+    root = DataRoot(config.workspace.data_root)
     stamp = root.stamp()
     if stamp is None or root.blocks_clients():  # No client has written to this data.
         return
@@ -184,7 +186,7 @@ def save(config: keeper_files.Config, remote: rclone.Remote, *, archives: bool) 
     if fault_reports.DATA.read().fault in (Fault.DIVERGED, Fault.DISPUTED):
         raise BackupError("its data differs from that of other members")
     held = create.read_stopped(root.etcd_dir)
-    catalog = config.catalog(remote)
+    catalog = config.storage.catalog(remote)
     found = current_status.assess_folder(config, remote, held.cluster_id)
     if found.denial:
         raise BackupError(found.denial)
@@ -193,7 +195,7 @@ def save(config: keeper_files.Config, remote: rclone.Remote, *, archives: bool) 
     # Only a backup holds users and roles.
     if found.newest and held.auth <= auth_history.state_of(found.newest):
         saved = found.newest.revision
-    workdir = pathlib.Path(config.workdir)
+    workdir = pathlib.Path(config.workspace.workdir)
     if archives and 0 < saved < held.revision:
         with contextlib.suppress(errors.GapError), create.work_directory(workdir) as folder:
             saved = _archive_tail(config, remote, root.etcd_dir, stamp, folder)
@@ -201,7 +203,9 @@ def save(config: keeper_files.Config, remote: rclone.Remote, *, archives: bool) 
         if not found.is_claimed:
             _check_not_replaced(found, stamp)
             catalog.write_owner(found.owner_record)
-        origin = create.Origin(config.unit, config.data_root, config.highest_revision)
+        origin = create.Origin(
+            config.identity.unit, config.workspace.data_root, config.lineage.highest_revision
+        )
         taken = create.back_up_stopped(root.etcd_dir, stamp, catalog, workdir, origin)
         log.info("Stored the last backup, %s", taken.id)
     log.info("The remote has all of this member's data, up to revision %d", held.revision)
@@ -221,8 +225,8 @@ def _archive_tail(
     folder: pathlib.Path,
 ) -> int:
     """Call `tail.archive_missing_revisions` for the keeper's folder."""
-    keys = config.signing_keys()
-    recorded = archive.Archive(remote, config.folder, keys=keys)
+    keys = config.storage.signing_keys()
+    recorded = archive.Archive(remote, config.storage.folder, keys=keys)
 
     def read_points(cluster_id: int) -> RecoveryPoints:
         found = current_status.assess_folder(config, remote, cluster_id)

@@ -46,9 +46,9 @@ log = logging.getLogger(__name__)
 AUTH_KEY = "authentication"
 """Key in the application's state. Its value is `on` while authentication is enabled."""
 EXPORT_KEY = "standby-export"
-"""Key in the application's state for `Config.export_fingerprint`."""
+"""Key in the application's state for `keeper_files.Exported.export_fingerprint`."""
 SEQUENCE_KEY = "standby-sequence"
-"""Key in the application's state for `Config.export_sequence`."""
+"""Key in the application's state for `keeper_files.Exported.export_sequence`."""
 FOLDER_KEY = "backup-folder"
 """Key in the application's state for the `FolderMemory.name` of the folder that has backups."""
 _SNAPSHOTS_KEY = "local-snapshots"  # in a unit's `extras`
@@ -140,7 +140,7 @@ class Backups:
         self._track_related_remote(settings)
         systemd_unit.ensure(
             self.node.charm_dir,
-            structs.replace(self._keeper_config(), folder=folder),
+            self._keeper_config(folder),
             settings,
             self._settings if self.folder == folder else settings,
             self.keys,
@@ -202,7 +202,7 @@ class Backups:
 
     def _read_previous_folder(self) -> str:
         config = keeper_files.read_config()
-        return config.folder if config else self._folder
+        return config.storage.folder if config else self._folder
 
     @property
     def _copy_settings(self) -> RemoteSettings | None:
@@ -400,56 +400,80 @@ class Backups:
         """The directory for temporary copies of the database, on the data disk."""
         return self.node.root.path / "backup"
 
-    def _keeper_config(self) -> keeper_files.Config:
+    def _keeper_config(self, folder: str) -> keeper_files.Config:
         node = self.node
-        settings = self.node.settings
+        settings = node.settings
         committed = node.peers.generation()
-        tls = node.admin_tls()
         claimant = self.claimant
-        facts = dict(node.certificate_facts())
-        dates = node.certificate_dates()
-        scraped = operator_clients.scraper_certificates(node)
+        state = node.peers.state()
         return keeper_files.Config(
-            unit=node.unit,
-            member=node.member,
-            endpoints=tuple(sorted(node.unit_endpoints())),
-            local=node.local_url,
-            ca=str(tls.ca),
-            cert=str(tls.cert),
-            key=str(tls.key),
-            generation=committed.number if committed else 0,
-            token=committed.token if committed else "",
-            highest_revision=revision_bump.highest_known(committed),
-            folder=self.folder,
-            interval=settings.backup_interval if table.TASKS["backups"].allow(node.mode) else 0.0,
-            retention=settings.retention_in_force,
-            workdir=str(self.workdir),
-            units=sum(unit.alive for unit in node.peers.units()),
-            is_leader=node.peers.is_leader(),
-            certificates={name: end for name, (_, end) in dates.items()},
-            certificates_from={name: begin for name, (begin, _) in dates.items()},
-            ca_fingerprint=facts["client"].ca_fingerprint if "client" in facts else "",
-            metrics_port=settings.metrics_port,
-            tls_min_version=settings.tls_min_version,
-            application=claimant.application,
-            model=claimant.model,
-            model_uuid=claimant.model_uuid,
-            restored_from=claimant.continues,
-            owner_wrote_at=claimant.owner_wrote_at,
-            compact=settings.backup_compact,
-            archive_interval=settings.archive_interval if self.archives else 0.0,
-            archive_retention=settings.archive_retention_in_force,
-            unavailable_reason=self.refusal,
-            local_snapshot_interval=settings.local_snapshot_interval,
-            local_snapshot_cron=settings.local_snapshot_cron,
-            keeps_local_snapshots=not settings.prunes_local_snapshots,
-            keeps_backups=not settings.prunes,
-            cron=settings.backup_cron,
-            takeover=node.takeover is not None,
-            metrics_address=node.addresses.client_bind if scraped else "",
-            export_fingerprint=node.peers.state().get(EXPORT_KEY, ""),
-            export_sequence=int(node.peers.state().get(SEQUENCE_KEY, 0)),
+            keeper_files.Identity(
+                unit=node.unit,
+                member=node.member,
+                application=claimant.application,
+                model=claimant.model,
+                model_uuid=claimant.model_uuid,
+                units=sum(unit.alive for unit in node.peers.units()),
+                is_leader=node.peers.is_leader(),
+            ),
+            keeper_files.Lineage(
+                generation=claimant.generation,
+                token=claimant.token,
+                highest_revision=revision_bump.highest_known(committed),
+                restored_from=claimant.continues,
+                owner_wrote_at=claimant.owner_wrote_at,
+                takeover=node.takeover is not None,
+            ),
+            _describe_connection(node),
+            keeper_files.Storage(folder, unavailable_reason=self.refusal),
+            _select_backup_options(node, archives=self.archives),
+            keeper_files.SnapshotOptions(
+                local_snapshot_interval=settings.local_snapshot_interval,
+                local_snapshot_cron=settings.local_snapshot_cron,
+                keeps_local_snapshots=not settings.prunes_local_snapshots,
+            ),
+            keeper_files.Workspace(str(self.workdir)),
+            _describe_monitoring(node),
+            keeper_files.Exported(state.get(EXPORT_KEY, ""), int(state.get(SEQUENCE_KEY, 0))),
         )
+
+
+def _describe_connection(node: Node) -> keeper_files.Connection:
+    tls = node.admin_tls()
+    facts = dict(node.certificate_facts())
+    return keeper_files.Connection(
+        endpoints=tuple(sorted(node.unit_endpoints())),
+        local=node.local_url,
+        ca=str(tls.ca),
+        cert=str(tls.cert),
+        key=str(tls.key),
+        ca_fingerprint=facts["client"].ca_fingerprint if "client" in facts else "",
+    )
+
+
+def _select_backup_options(node: Node, *, archives: bool) -> keeper_files.BackupOptions:
+    settings = node.settings
+    return keeper_files.BackupOptions(
+        interval=settings.backup_interval if table.TASKS["backups"].allow(node.mode) else 0.0,
+        retention=settings.retention_in_force,
+        cron=settings.backup_cron,
+        compact=settings.backup_compact,
+        archive_interval=settings.archive_interval if archives else 0.0,
+        archive_retention=settings.archive_retention_in_force,
+        keeps_backups=not settings.prunes,
+    )
+
+
+def _describe_monitoring(node: Node) -> keeper_files.Monitoring:
+    dates = node.certificate_dates()
+    scraped = operator_clients.scraper_certificates(node)
+    return keeper_files.Monitoring(
+        metrics_port=node.settings.metrics_port,
+        metrics_address=node.addresses.client_bind if scraped else "",
+        tls_min_version=node.settings.tls_min_version,
+        certificates={name: end for name, (_, end) in dates.items()},
+        certificates_from={name: begin for name, (begin, _) in dates.items()},
+    )
 
 
 def _describe_slip(settings: RemoteSettings) -> str:

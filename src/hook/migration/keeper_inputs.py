@@ -31,6 +31,7 @@ _OLD_CONFIG = codec.Codec(
         "ca_fingerprint": "believed",
         "verify_every": "prove_every",
     },
+    flat=True,
 )
 
 
@@ -100,7 +101,7 @@ def _read_old_inputs(*, is_standby: bool) -> Inputs:
     stored = _read_old("mode.json", codec.Codec(_OldMode).read_json)
     if stored is None:  # Releases before 1.0 kept the mode in other files.
         admin = _read_old(admin_command.CONFIG_FILE.path.name, untrusted.json_object) or {}
-        if config and config.takeover:
+        if config and config.lineage.takeover:
             stage = Stage.TAKEOVER
         elif is_standby:
             stage = Stage.STANDBY

@@ -54,16 +54,16 @@ class Outbox:
             shutil.move(path, part)
             part.replace(target)
 
-    def upload(self, config: keeper_files.Config) -> None:
+    def upload(self, storage: keeper_files.Storage) -> None:
         """Start uploading in the background, if there are segments and no upload is running."""
         if not any(self._folder.glob(_SEGMENTS)):
             self._task.stop(0)
         elif not self._task.running and self._host.clock.monotonic() >= self._retry_at:
-            self._task.start(lambda: self._send(config), on_error=lambda _: self._back_off())
+            self._task.start(lambda: self._send(storage), on_error=lambda _: self._back_off())
 
-    def _send(self, config: keeper_files.Config) -> None:
+    def _send(self, storage: keeper_files.Storage) -> None:
         try:
-            remote = archive.Archive(self._host.store.primary(config), config.folder).remote
+            remote = archive.Archive(self._host.store.primary(storage), storage.folder).remote
             spool.Spool(self._folder, remote).upload_waiting()
         except (RemoteError, OSError) as error:
             log.warning(

@@ -94,15 +94,15 @@ class Archiver:
         self._host = host
         self._config = config
         self._base = base
-        self._keys = config.signing_keys()
-        self._cluster = host.etcd.cluster(config)
+        self._keys = config.storage.signing_keys()
+        self._cluster = host.etcd.cluster(config.connection)
         self._client = self._cluster.client()
-        self._here = self._client.status(config.local)
-        stored = archive.Archive(host.store.primary(config), config.folder)
+        self._here = self._client.status(config.connection.local)
+        stored = archive.Archive(host.store.primary(config.storage), config.storage.folder)
         uploader = RecordingUploader(
             host.store.uploader(stored.remote),
             journal.FILE.beside(folder).path,
-            self._keys if config.export_fingerprint else None,
+            self._keys if config.standby.export_fingerprint else None,
         )
         self._spool = Spool(folder, uploader)
         self._poller = Poller(self._cluster.client())
@@ -111,7 +111,7 @@ class Archiver:
             stored, self._keys, self._spool, self._client, self._leases
         )
         status = archiver_status.ArchiverStatus(
-            cluster_id=self._here.cluster_id, interval=config.archive_interval
+            cluster_id=self._here.cluster_id, interval=config.backups.archive_interval
         )
         self.reporter = Reporter(status, self._spool, publish)
         self._stopping = threading.Event()
@@ -198,7 +198,7 @@ class Archiver:
         """Return whether the changes after a revision are too large for a member to load."""
         if self._client.revision() <= after or blocking.is_allowed(self._client.status().db_size):
             return False
-        return _is_backlog_too_large(self._config.data_root, after)
+        return _is_backlog_too_large(self._config.workspace.data_root, after)
 
     def _identify_cluster(self) -> None:
         """Read the generation of the data that the next watch is going to follow.
@@ -212,7 +212,9 @@ class Archiver:
         if self._client.status().cluster_id != cluster_id:
             raise errors.UnreachableError("a restore or a recovery has replaced the cluster")
         if self._stamp is source.UNKNOWN:
-            self._stamp = self._host.etcd.read_stamp(config, self._client, cluster_id)
+            self._stamp = self._host.etcd.read_stamp(
+                config.connection, config.workspace, self._client, cluster_id
+            )
 
     def _watch(self, after: int, endpoint: str) -> None:
         """Archive one member's watch stream until the spool is full or `drain` is called.
@@ -225,13 +227,13 @@ class Archiver:
         if self._progress.catching_up_from != after:
             self._advance(catching_up_from=after, excused_until=self._host.clock.time_ns())
         writer = self._open_segment()
-        stream = self._host.etcd.watch(self._config, endpoint, after)
+        stream = self._host.etcd.watch(self._config.connection, endpoint, after)
         self._unwritten = True
         try:
             for message in stream:
                 if self._add_response(writer, message):
                     # Finish the segment on time even if nothing more arrives.
-                    due = self._progress.opened_at + self._config.archive_interval
+                    due = self._progress.opened_at + self._config.backups.archive_interval
                     stream.request_response_at(due)
                 while not isinstance(step := policy.next_step(self._observe(writer)), policy.Read):
                     if isinstance(step, policy.EndWatch):
@@ -256,8 +258,8 @@ class Archiver:
     def _observe(self, writer: SegmentWriter) -> WatchView:
         return WatchView(
             uptime=self._host.clock.monotonic(),
-            interval=self._config.archive_interval,
-            has_standby=bool(self._config.export_fingerprint),
+            interval=self._config.backups.archive_interval,
+            has_standby=bool(self._config.standby.export_fingerprint),
             progress=self._progress,
             received=writer.last,
             size=writer.size,

@@ -56,7 +56,7 @@ class ArchiveWatch:
 
     def follow(self, config: Config, folder: Assessment) -> None:
         """Forget the earlier segments if the retention changes, or the operator accepts a loss."""
-        terms = config.archive_retention, folder.listing.deletions.accepted_at
+        terms = config.backups.archive_retention, folder.listing.deletions.accepted_at
         if terms != self._terms:
             self._known = {}
             self._last = 0
@@ -85,7 +85,7 @@ class ArchiveWatch:
         after = self._last or folder.newest.revision
         recent = [s for s in journal.read(self._journal) if s.cluster_id == folder.cluster_id]
         known = self._known | _index([each for each in recent if each.last > after])
-        archive = Archive(remote, config.folder, keys=config.signing_keys())
+        archive = Archive(remote, config.storage.folder, keys=config.storage.signing_keys())
         listed = archive.list_segments(folder.cluster_id)
         found = folder.with_segments(listed)
         damaged = self._find_damaged(config, archive, found, thorough=thorough)
@@ -96,7 +96,7 @@ class ArchiveWatch:
         self._known = _index(listed)
         self._sample = _find_last(listed)
         self._last = max([after, *known, *self._known])
-        return vanished.count_segments(known, listed, config, now)
+        return vanished.count_segments(known, listed, config.backups, now)
 
     def probe(self, config: Config, remote: rclone.Remote) -> bool:
         """Return whether the segment that was the newest at the last probe or check is intact.
@@ -107,8 +107,10 @@ class ArchiveWatch:
         self._sample = _find_last(journal.read(self._journal)) or sample
         if sample is None:
             return True
-        with create.work_directory(pathlib.Path(config.workdir)) as directory:
-            return bool(Archive(remote, config.folder).download_intact([sample], directory))
+        with create.work_directory(pathlib.Path(config.workspace.workdir)) as directory:
+            return bool(
+                Archive(remote, config.storage.folder).download_intact([sample], directory)
+            )
 
     def _find_damaged(
         self, config: Config, archive: Archive, found: Assessment, *, thorough: bool
@@ -122,7 +124,7 @@ class ArchiveWatch:
             unread = [each for each in rewritten if (each.name, each.stored) not in self._intact]
             needed = unread[:_MAX_REWRITTEN]
         if wanted := promise.limit_reading(needed):
-            with create.work_directory(pathlib.Path(config.workdir)) as directory:
+            with create.work_directory(pathlib.Path(config.workspace.workdir)) as directory:
                 intact = set(archive.download_intact(wanted, directory))
             self._intact |= {(each.name, each.stored): each in intact for each in wanted}
         return {name for (name, _), is_intact in self._intact.items() if not is_intact}

@@ -31,12 +31,15 @@ def _select_settings(config: keeper_files.Config) -> tuple[object, ...]:
 
     Both keep the configuration that they started with, so any change here needs a restart.
     """
-    cluster = config.generation, config.token, config.application, config.takeover
-    member = config.member, config.local, config.endpoints, config.data_root
+    storage = config.storage
+    lineage = config.lineage
+    cluster = lineage.generation, lineage.token, config.identity.application, lineage.takeover
+    member = config.identity.member, config.workspace.data_root
     # A connection keeps the certificate and the CAs that it was opened with.
-    tls = config.tls, config.certificates.get("client"), config.ca_fingerprint
-    remote = config.secrets, config.remote, config.folder, config.keys
-    return cluster, member, tls, remote, config.archive_interval, bool(config.export_fingerprint)
+    connection = config.connection, config.monitoring.certificates.get("client")
+    remote = storage.secrets, storage.remote, storage.folder, storage.keys
+    has_standby = bool(config.standby.export_fingerprint)
+    return cluster, member, connection, remote, config.backups.archive_interval, has_standby
 
 
 class ArchiverSupervisor:
@@ -82,7 +85,7 @@ class ArchiverSupervisor:
         went_back = base is not None and base.revision < self._base_revision
         if self._process and (self._process.is_replaced or went_back):  # Neither is a fault.
             self.close()
-        wanted = _select_settings(config) if base and config.archive_interval else None
+        wanted = _select_settings(config) if base and config.backups.archive_interval else None
         ended = self._process is not None and self._process.has_exited
         if wanted == self._settings and not ended:
             if self._clock.monotonic() - self._started_at > _STABLE_AFTER:
@@ -103,7 +106,7 @@ class ArchiverSupervisor:
         log.info("Started the archiver on this unit")
         return True
 
-    def upload_leftovers(self, config: keeper_files.Config) -> None:
+    def upload_leftovers(self, storage: keeper_files.Storage) -> None:
         """Upload, in the background, segments on this unit that no archiver is going to upload."""
         if self._process is None:
             try:
@@ -114,7 +117,7 @@ class ArchiverSupervisor:
                     self._spool,
                     error.strerror,
                 )
-        self._outbox.upload(config)
+        self._outbox.upload(storage)
 
     def _record_exit(self) -> None:
         """Count the archiver's exit as a failure of its task, and record it in its status file.
@@ -154,7 +157,3 @@ class ArchiverSupervisor:
             return
         process.stop()
         journal.discard(self._journal)
-
-    def status_message(self, now: float) -> str:
-        """Return the archive's problem for `juju status`, or "" if there is none."""
-        return self._status.read().problem_message(now)

@@ -16,9 +16,9 @@ from msgspec import structs
 from backup import secondary
 from backup.continuity import expiry, forks, missing, reverted
 from backup.continuity.assessment import Assessment, assess
+from backup.keeper_status import CopyStatus
 from backup.pitr import archive, choice
 from backup.pitr.recovery_points import RecoveryPoints
-from keeper.backups.status import CopyStatus
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
@@ -54,7 +54,9 @@ class CopyJob(msgspec.Struct, frozen=True):
     def trigger(self) -> tuple[str, str, bool]:
         """The facts whose change calls for a round at once."""
         verified = self.primary.listing.protected_backup
-        secrets = f"{self.config.remote} {self.config.copy} {self.config.keys}"
+        secrets = (
+            f"{self.config.storage.remote} {self.config.storage.copy} {self.config.storage.keys}"
+        )
         return secrets, verified.id if verified else "", self.elected
 
 
@@ -92,8 +94,8 @@ def pause_after(job: CopyJob, rest: float) -> float:
 
     `rest` is the pause that keeps slow rounds to half of the time (`machine.waiting.DutyCycle`).
     """
-    if job.config.export_fingerprint and job.elected:  # A standby may follow the copy.
-        return min(LIST_INTERVAL, max(job.config.archive_interval, rest))
+    if job.config.standby.export_fingerprint and job.elected:  # A standby may follow the copy.
+        return min(LIST_INTERVAL, max(job.config.backups.archive_interval, rest))
     return LIST_INTERVAL
 
 

@@ -16,6 +16,7 @@ from collections.abc import Callable, Sequence
 import background
 import errors
 from backup import keeper_files, worker
+from backup.keeper_files import Connection
 from cluster.analysis import queries
 from cluster.model.view import Member
 from etcd.client import election, responses
@@ -40,7 +41,9 @@ def _fallback_order(voters: Sequence[Member], leader: int) -> list[Member]:
     return sorted(voters, key=lambda m: (m.id == leader, m.name))
 
 
-def is_other_elected(client: Client, config: keeper_files.Config) -> bool:
+def is_other_elected(
+    client: Client, identity: keeper_files.Identity, lineage: keeper_files.Lineage
+) -> bool:
     """Return whether another unit holds the key or, without an election, is first in order.
 
     Raises:
@@ -48,20 +51,20 @@ def is_other_elected(client: Client, config: keeper_files.Config) -> bool:
     """
     holder = ""
     with contextlib.suppress(errors.CorruptError):
-        if not config.takeover and (found := client.get(KEY)) and found.lease:
+        if not lineage.takeover and (found := client.get(KEY)) and found.lease:
             holder = found.value.decode(errors="replace")
-    if holder == config.member:
+    if holder == identity.member:
         return False
     voters = [m for m in client.members(linearizable=False).members if not m.learner]
     if any(m.name == holder for m in voters if holder):
         return True
     status = client.status()
-    if config.takeover:
-        voters = [m for m in voters if not queries.is_old_member(m, config.application, ())]
+    if lineage.takeover:
+        voters = [m for m in voters if not queries.is_old_member(m, identity.application, ())]
     elif not status.errors:  # There is no alarm, so the key is merely vacant.
         return False
     first = _fallback_order(voters, status.leader)[:1]
-    return bool(status.leader) and any(m.name != config.member for m in first)
+    return bool(status.leader) and any(m.name != identity.member for m in first)
 
 
 class BackupElection:
@@ -74,7 +77,7 @@ class BackupElection:
 
     def __init__(
         self,
-        cluster_of: Callable[[keeper_files.Config], worker.Cluster] = worker.cluster_from_config,
+        cluster_of: Callable[[Connection], worker.Cluster] = worker.cluster_from_config,
     ) -> None:
         self._cluster_of = cluster_of
         self._client: Client | None = None
@@ -111,20 +114,22 @@ class BackupElection:
 
     def connect(self, config: keeper_files.Config, now: float) -> Client:
         """Return a client for the whole cluster. Reconnect hourly to load renewed certificates."""
-        self._takeover_of = config.application if config.takeover else ""
-        self._first_revision = config.highest_revision
+        self._takeover_of = config.identity.application if config.lineage.takeover else ""
+        self._first_revision = config.lineage.highest_revision
         if self._client is None or now - self._connected_at > _RECONNECT:
             self.disconnect()
-            cluster = self._cluster_of(config)
+            cluster = self._cluster_of(config.connection)
             self._client = cluster.client()
             self._election_client = cluster.client()
             if self._election is None:
-                self._election = election.Election(self._election_client, KEY, config.member, TTL)
+                self._election = election.Election(
+                    self._election_client, KEY, config.identity.member, TTL
+                )
             # Keep the election's lease on the new connection. Resigning and campaigning again
             # would write the election key twice, which creates two revisions.
             self._election.set_client(self._election_client)
             self._connected_at = now
-            self._member = config.member
+            self._member = config.identity.member
         return self._client
 
     def run_election(
@@ -220,7 +225,7 @@ class SuccessorWatch:
         self._stop = stop
         self._closed = threading.Event()
         self.fired = False
-        if any(url != config.local for url in config.endpoints):
+        if any(url != config.connection.local for url in config.connection.endpoints):
             background.Task("archive-handover").start(self._watch, lambda _: self._fire())
 
     def close(self) -> None:
@@ -228,11 +233,11 @@ class SuccessorWatch:
         self._closed.set()
 
     def _watch(self) -> None:
-        with worker.cluster_from_config(self._config).client() as client:
+        with worker.cluster_from_config(self._config.connection).client() as client:
             while not self.fired and not self._closed.wait(_WATCH_INTERVAL):
                 # While no member responds, the archiver receives no changes either.
                 with contextlib.suppress(errors.EtcdError):
-                    if is_other_elected(client, self._config):
+                    if is_other_elected(client, self._config.identity, self._config.lineage):
                         log.info("Stopping the archiver, because another unit is elected")
                         self._fire()
 

@@ -16,7 +16,7 @@ from backup.catalog.repository import Catalog
 from backup.continuity import reverted
 from backup.continuity.assessment import Assessment, Stored, assess
 from backup.continuity.missing import FolderMemory
-from backup.keeper_files import Config
+from backup.keeper_files import Config, Storage
 from backup.pitr.archive import Archive
 from backup.remote import error_map, rclone
 from backup.remote.error_map import RemoteError
@@ -48,11 +48,11 @@ class BackupFolder:
         """Create the view. `cache` holds manifests, and `memories` the files of `FolderMemory`."""
         self.config = config
         self.cluster_id = cluster_id
-        self.remote: rclone.Remote = host.store.primary(config)
+        self.remote: rclone.Remote = host.store.primary(config.storage)
         self.assessment: Assessment | None = None
         self._host = host
         self._cache = cache
-        self._memory = FolderMemory(memories, self.remote.settings, config.folder)
+        self._memory = FolderMemory(memories, self.remote.settings, config.storage.folder)
         self._archive_compared = False
         self._archive_failures = 0
         self._unrecorded_revert = False
@@ -62,10 +62,10 @@ class BackupFolder:
         if (previous._memory.name, previous.cluster_id) == (self._memory.name, self.cluster_id):
             self._unrecorded_revert = previous._unrecorded_revert
 
-    def is_for(self, config: Config, cluster_id: int) -> bool:
-        """Return whether a configuration names the same folder, for the same cluster."""
-        place = config.remote, config.keys, config.folder, cluster_id
-        own = self.config
+    def is_for(self, storage: Storage, cluster_id: int) -> bool:
+        """Return whether `storage` names the same folder, for the same cluster."""
+        place = storage.remote, storage.keys, storage.folder, cluster_id
+        own = self.config.storage
         return place == (own.remote, own.keys, own.folder, self.cluster_id)
 
     def suspect_revert(self) -> None:
@@ -83,7 +83,7 @@ class BackupFolder:
             errors.EtcdError: the cluster does not respond.
         """
         # Remove the work directories that killed actions left behind.
-        create.remove_stale_directories(pathlib.Path(self.config.workdir))
+        create.remove_stale_directories(pathlib.Path(self.config.workspace.workdir))
         listing = self._list()
         if not self._assess(listing).denial and self._is_reverted(listing, client):
             listing = structs.replace(listing, reverted=listing.reverted | {self.cluster_id})
@@ -117,7 +117,7 @@ class BackupFolder:
         listing = self._listing
         catalog = self._catalog
         removed, error = retention.delete_backups(
-            catalog, listing, ids, self.config.interval, self._host.clock
+            catalog, listing, ids, self.config.backups.interval, self._host.clock
         )
         self._use(listing.without(removed))
         catalog.delete_leftovers(listing.leftovers)
@@ -134,7 +134,7 @@ class BackupFolder:
 
     @property
     def _catalog(self) -> Catalog:
-        return self.config.catalog(self.remote, self._cache)
+        return self.config.storage.catalog(self.remote, self._cache)
 
     def _list(self) -> Listing:
         """List the folder. A full disk on this unit must not stop the backups."""
@@ -146,7 +146,7 @@ class BackupFolder:
                     return listing
             return self._catalog.read()
         except RemoteError as error:
-            other_disk = self.config.own_workdir / "manifests"
+            other_disk = self.config.workspace.own_workdir / "manifests"
             if error.kind is not error_map.Kind.FULL:
                 raise
             if self._cache != other_disk:
@@ -161,7 +161,9 @@ class BackupFolder:
     def _assess(self, listing: Listing) -> Assessment:
         config = self.config
         memory = self._memory.read(self.remote.location)
-        stored = Stored(config.folder, listing, memory=memory, has_keys=bool(config.keys))
+        stored = Stored(
+            config.storage.folder, listing, memory=memory, has_keys=bool(config.storage.keys)
+        )
         return assess(stored, config.claimant, self.cluster_id)
 
     def _use(self, listing: Listing) -> None:
@@ -176,7 +178,7 @@ class BackupFolder:
             return True
         tips = reverted.find_backup_tips(listing, self.cluster_id)
         archive_tips = None if self._archive_compared else self._read_archive_tips()
-        cluster = self._host.etcd.cluster(self.config)
+        cluster = self._host.etcd.cluster(self.config.connection)
         found = reverted.is_reverted(client, cluster, [*tips, *(archive_tips or ())])
         self._archive_compared |= archive_tips is not None and not found
         return found
@@ -184,12 +186,12 @@ class BackupFolder:
     def _read_archive_tips(self) -> list[reverted.Tip] | None:
         """Return the end of the archive, or None if archiving is off or the archive is broken."""
         config = self.config
-        if not config.archive_interval:
+        if not config.backups.archive_interval:
             return None
-        archive = Archive(self.remote, config.folder)
-        keys = config.signing_keys()
+        archive = Archive(self.remote, config.storage.folder)
+        keys = config.storage.signing_keys()
         try:
-            with create.work_directory(pathlib.Path(config.workdir)) as folder:
+            with create.work_directory(pathlib.Path(config.workspace.workdir)) as folder:
                 return reverted.read_archive_tips(archive, self.cluster_id, keys, folder)
         except (RemoteError, OSError) as error:
             self._archive_failures += 1

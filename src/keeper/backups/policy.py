@@ -24,7 +24,8 @@ if TYPE_CHECKING:
     from backup import archiver_status
     from backup.catalog.manifest import Manifest
     from backup.continuity.assessment import Assessment
-    from backup.keeper_files import Config, Status
+    from backup.keeper_files import Config
+    from backup.keeper_status import Status
 
 POLL_INTERVAL = 5.0
 RECENT = 2 * POLL_INTERVAL
@@ -322,16 +323,16 @@ def next_backup_at(view: BackupView, folder: Assessment) -> float:
     config = view.config
     newest = next(iter(folder.current), None)
     progress = schedule.ScheduleProgress(
-        taken_at=folder.taken_at(newest, config.unit, view.now) if newest else 0.0,
-        unchanged_at=view.status.unchanged_at,
+        taken_at=folder.taken_at(newest, config.identity.unit, view.now) if newest else 0.0,
+        unchanged_at=view.status.backups.unchanged_at,
         first_data_at=view.first_data_at,
         requested=_is_backup_requested(view, folder),
         failed_at=view.timers.backup_failed_at,
-        failures=view.status.failures,
+        failures=view.status.scheduler.failures,
     )
-    wanted = schedule.Schedule(config.interval, config.cron)
+    wanted = schedule.Schedule(config.backups.interval, config.backups.cron)
     due = wanted.due_at(progress, f"{view.poll.cluster_id:x}", view.now)
-    return due + view.poll.rank * max(_MIN_LISTING_INTERVAL, config.interval / 2)
+    return due + view.poll.rank * max(_MIN_LISTING_INTERVAL, config.backups.interval / 2)
 
 
 def find_hole_end(view: BackupView) -> int:
@@ -357,7 +358,7 @@ def find_expired(view: BackupView, folder: Assessment) -> frozenset[str]:
 
 def _is_listing_due(view: BackupView, folder: Assessment) -> bool:
     status = view.status
-    interval = view.config.interval
+    interval = view.config.backups.interval
     wait = min(max(interval, _MIN_LISTING_INTERVAL), _MAX_LISTING_INTERVAL)
     # List more often while the folder is expected to change: a denial can end at any time, and
     # another unit is about to store or verify the first backup.
@@ -367,9 +368,12 @@ def _is_listing_due(view: BackupView, folder: Assessment) -> bool:
         if view.timers.listed_at < view.timers.elected_at - RECENT:
             return True
         wait = min(wait, _ELECTED_LISTING_INTERVAL)
-    elif not status.newest:
+    elif not status.backups.newest:
         wait = _MIN_LISTING_INTERVAL / 4
-    elif not status.verified_id or view.now - status.covered_at(view.now) >= 2 * interval:
+    elif (
+        not status.verification.verified_id
+        or view.now - status.backups.covered_at(view.now) >= 2 * interval
+    ):
         # In the second case, the status is about to call the backup late.
         wait = _MIN_LISTING_INTERVAL
     return view.now - view.timers.listed_at >= wait
@@ -388,7 +392,7 @@ def _follow(view: BackupView, folder: Assessment) -> Step:
 
     The elected unit does not report that it has skipped a backup, so this unit works that out.
     """
-    due = view.now - view.status.covered_at(view.now) >= view.config.interval
+    due = view.now - view.status.backups.covered_at(view.now) >= view.config.backups.interval
     return Skip() if due and Skip not in view.done and _is_unchanged(view, folder) else Wait()
 
 
@@ -409,7 +413,7 @@ def _maintain_records(view: BackupView, folder: Assessment) -> Step | None:
     named = contents.owner is not None and folder.claimant.has_name_of(contents.owner)
     due = now - view.timers.heartbeat_at >= view.timers.heartbeat_period
     if named and due and SendHeartbeat not in view.done:
-        return SendHeartbeat(min(view.config.interval, write_access.HEARTBEAT))
+        return SendHeartbeat(min(view.config.backups.interval, write_access.HEARTBEAT))
     return None
 
 
@@ -450,7 +454,7 @@ def _back_up(view: BackupView, folder: Assessment) -> Step | None:
         return Claim(required=True)
     # If backups come faster than they are verified, comparing them all would only load the
     # cluster. The next verification then waits for a compared backup, unless none follows.
-    interval = view.config.interval
+    interval = view.config.backups.interval
     busy = view.verifying.in_use or view.verifying.not_before > view.now + interval
     last = next(iter(folder.current), None)
     replaces = last is not None and _is_suspect(last)
@@ -472,7 +476,7 @@ def _is_unchanged(view: BackupView, folder: Assessment) -> bool:
         return False
     before = newest.cluster_id, newest.revision
     here = view.poll.cluster_id, view.poll.revision
-    taken = folder.taken_at(newest, view.config.unit, view.now)
+    taken = folder.taken_at(newest, view.config.identity.unit, view.now)
     return schedule.can_skip_backup(before, here, taken, view.now)
 
 
@@ -484,7 +488,7 @@ def _is_backup_requested(view: BackupView, folder: Assessment) -> bool:
     if not folder.current:
         return False
     last = folder.current[0]
-    taken = folder.taken_at(last, view.config.unit, view.now)
+    taken = folder.taken_at(last, view.config.identity.unit, view.now)
     if last.id in folder.listing.encryption:  # The new passphrase alone must restore the data.
         return True
     count = view.timers.replacements
@@ -522,7 +526,7 @@ def _prune(view: BackupView, folder: Assessment) -> Step | None:
         return None
     if PruneArchive not in view.done:
         # Expired backups remain if the policy has changed, or if pruning ran out of time.
-        left_over = Skip in view.done and view.status.overdue
+        left_over = Skip in view.done and view.status.pruning.overdue
         archiving = view.archiver and folder.newest
         hourly = archiving and view.now - view.timers.pruned_at > _PRUNING_INTERVAL
         full = view.timers.pruned_at < view.timers.full_at
@@ -543,25 +547,25 @@ def _verify(view: BackupView, folder: Assessment) -> Step | None:
     waiting = [each for each in folder.current if _may_verify(view, each)]
     # A backup that awaits its comparison comes first, before a compaction makes that impossible.
     for each in waiting:
-        age = view.now - folder.taken_at(each, config.unit, view.now)
+        age = view.now - folder.taken_at(each, config.identity.unit, view.now)
         if each.awaits_comparison and age < _COMPARISON_AGE:
             return Verify(each)
     if not waiting or waiting[0] is not folder.current[0]:
         return None
-    if view.now < view.timers.uncompared_at + 2 * config.interval:
+    if view.now < view.timers.uncompared_at + 2 * config.backups.interval:
         return None
     # Count all backups since the last verified one, whichever unit or operator took them.
     verified = (n for n, each in enumerate(folder.current) if each.verified_at is not None)
     since = next(verified, len(folder.current))
-    any_verified = bool(view.status.verified_id)
-    due = schedule.is_verification_due(config.verify_every, since, any_verified)
+    any_verified = bool(view.status.verification.verified_id)
+    due = schedule.is_verification_due(config.backups.verify_every, since, any_verified)
     return Verify(waiting[0]) if due else None
 
 
 def _may_verify(view: BackupView, backup: Manifest) -> bool:
     if backup.verified_at is not None or backup.damage or backup.id == view.verifying.attempted_id:
         return False
-    if view.poll.rank and backup.taken_by != view.config.unit:
+    if view.poll.rank and backup.taken_by != view.config.identity.unit:
         return False  # The unit that took the backup verifies it.
     # A backup from another minor etcd version could fail verification although it is good.
     return backup.has_same_minor(view.poll.version)

@@ -27,6 +27,7 @@ from backup.catalog.repository import Catalog
 from backup.continuity import vanished
 from backup.continuity.assessment import Assessment, Stored, assess
 from backup.continuity.missing import FolderMemory, Remembered
+from backup.keeper_status import CopyStatus
 from backup.pitr import index, journal
 from backup.pitr.archive import Archive, Segment
 from backup.pitr.pruning import Pruning
@@ -36,7 +37,6 @@ from etcd.storage import snapshot_hash
 from keeper.backups import copy_policy, retention
 from keeper.backups.copy_policy import Archives, CopyJob, Rounds
 from keeper.backups.retention import UnreadableManifests
-from keeper.backups.status import CopyStatus
 from keeper.host import REAL, KeeperHost, StoreAccess
 from machine import files
 from machine.waiting import DutyCycle
@@ -83,14 +83,14 @@ class Replicator:
 
     def poll(self, job: CopyJob, now: float) -> CopyStatus:
         """Start a round if one is due. Return the result of the last one."""
-        if not job.config.copy:
+        if not job.config.storage.copy:
             self._task.stop(0)
             self._rounds = Rounds()
             self._copies = None
             return CopyStatus()
         if not self._task.running and (due := copy_policy.start_round(self._rounds, job, now)):
             self._rounds = due
-            self._token = self._host.etcd.served_token(job.config)
+            self._token = self._host.etcd.served_token(job.config.workspace)
             self._task.start(lambda: self._run_round(job), lambda why: self._fail(job, why))
         return self._status
 
@@ -102,7 +102,7 @@ class Replicator:
         """Run one round, record its result, and schedule the next round."""
         began = self._clock.time()
         listed_until = self._rounds.listed_until
-        brief = listed_until and job.elected and job.config.export_fingerprint
+        brief = listed_until and job.elected and job.config.standby.export_fingerprint
         try:
             if brief and self._segments.copy_new(job.config):
                 status = structs.replace(self._status, changes_copied_at=self._segments.reached)
@@ -122,24 +122,26 @@ class Replicator:
 
     def _fail(self, job: CopyJob, message: str) -> None:
         failures = self._rounds.failures + 1
-        retry_at = schedule.next_retry_time(self._clock.time(), failures, job.config.interval)
+        retry_at = schedule.next_retry_time(
+            self._clock.time(), failures, job.config.backups.interval
+        )
         self._rounds = Rounds(self._rounds.trigger, retry_at, failures=failures)
         self._segments.forget()
         self._status = structs.replace(self._status, copy_error=message)
 
     def _sync(self, job: CopyJob) -> RoundResult:
         """List the secondary remote. On the elected unit, also bring it up to date."""
-        remote = self._host.store.secondary(job.config)
+        remote = self._host.store.secondary(job.config.storage)
         if remote is None:
             return RoundResult(CopyStatus())
-        catalog = job.config.catalog(remote, self._cache)
+        catalog = job.config.storage.catalog(remote, self._cache)
         copies = self._list(job, remote, catalog)
         if copy_policy.lacks_revert_marker(job, copies):
             catalog.mark_reverted(job.primary.cluster_id)
         if not job.elected:
             return RoundResult(self._describe(job, copies, frozenset()))
 
-        read_archives = functools.cache(lambda: self._segments.read(job.config, remote))
+        read_archives = functools.cache(lambda: self._segments.read(job.config.storage, remote))
         forked = _find_forked(job, copies, read_archives)
         if not copies.is_recorded:
             copies = self._assess(job, remote, _claim(catalog, copies))
@@ -157,7 +159,7 @@ class Replicator:
         pruning, absent = copy_policy.diff_archives(copies, archives, self._clock.time(), forked)
         batches = copy_policy.split_batches(absent)
         copied = self._segments.copy(job.config, job.primary.cluster_id, batches, archives.copy)
-        if not self._is_restoring(job.config):
+        if not self._is_restoring(job.config.workspace):
             copies = self._assess(job, remote, self._prune(job, catalog, copies, pruning))
             self._copies = copies
         status = self._describe(job, copies, forked, self._segments.reached)
@@ -171,7 +173,7 @@ class Replicator:
         before = self._copies
         self._copies = copies if job.elected else None
         if before and job.elected and _locate(before) == _locate(copies):
-            self._vanished += vanished.find_copies(before, copies, job.config)
+            self._vanished += vanished.find_copies(before, copies, job.config.backups)
         if refusal := copy_policy.find_refusal(job, copies):
             raise RemoteError(error_map.Kind.CONFIG, refusal)
         return copies
@@ -192,13 +194,13 @@ class Replicator:
         lacking = copy_policy.list_lacking(job, copies, forked, now)
         return copy_policy.describe(copies, lacking, damaged, reached)
 
-    def _is_restoring(self, config: keeper_files.Config) -> bool:
+    def _is_restoring(self, workspace: keeper_files.Workspace) -> bool:
         """Return whether units may still download anything, or a restore has outdated the job.
 
         A slow round can outlast a whole restore.
         """
         etcd = self._host.etcd
-        return etcd.is_restoring(config) or etcd.served_token(config) != self._token
+        return etcd.is_restoring(workspace) or etcd.served_token(workspace) != self._token
 
     def _prune(
         self, job: CopyJob, catalog: Catalog, copies: Assessment, pruning: Pruning
@@ -222,15 +224,15 @@ class Replicator:
         memory = Remembered(location=remote.location)
         if remote.settings.local_folders:
             directory = self._cache.with_name(keeper_files.FOLDERS.name)
-            file = FolderMemory(directory, remote.settings, config.folder)
+            file = FolderMemory(directory, remote.settings, config.storage.folder)
             memory = file.read(remote.location)
             if copies.has_owner_file:
                 file.expect()
         stored = Stored(
-            config.folder,
+            config.storage.folder,
             copies,
             memory=memory,
-            has_keys=bool(config.keys),
+            has_keys=bool(config.storage.keys),
             secondary=True,
             replaced=primary.owner_record.earlier,
         )
@@ -241,7 +243,7 @@ class Replicator:
         self, job: CopyJob, remote: rclone.Remote, manifest: Manifest, copies: Listing
     ) -> None:
         """Copy one backup with `_copy`, and remember it if it must not hold up the others."""
-        primary = self._host.store.primary(job.config)
+        primary = self._host.store.primary(job.config.storage)
         try:
             _copy(job, primary, remote, manifest)
         except RemoteError as error:
@@ -253,7 +255,7 @@ class Replicator:
             if error.kind is error_map.Kind.CORRUPT:
                 self._damaged[manifest.id] = self._clock.time(), str(error)
             elif error.kind is error_map.Kind.NOT_FOUND:
-                folder = primary.child(job.config.folder).child(SNAPSHOTS)
+                folder = primary.child(job.config.storage.folder).child(SNAPSHOTS)
                 if folder.find(f"{manifest.id}.json") is None:  # Retention was faster.
                     self._damaged[manifest.id] = self._clock.time(), ""
                     return
@@ -315,19 +317,21 @@ def _copy(job: CopyJob, primary: rclone.Remote, remote: rclone.Remote, manifest:
         RemoteError: the download or upload failed. The secondary is unchanged.
     """
     config = job.config
-    pace = schedule.rate_limits(manifest.stored_size, config.interval).transfer
-    with _staging_folder(config, manifest.stored_size, manifest.id) as folder:
+    pace = schedule.rate_limits(manifest.stored_size, config.backups.interval).transfer
+    with _staging_folder(config.workspace, manifest.stored_size, manifest.id) as folder:
         path = folder / manifest.file
-        config.catalog(primary.with_rate_limit(pace)).get(manifest, path)
+        config.storage.catalog(primary.with_rate_limit(pace)).get(manifest, path)
         found = snapshot_hash.digest(path)
         if (found.size, found.sha256) != (manifest.stored_size, manifest.stored_sha256):
-            verify = juju_run.quoted(config.application, f"verify-backup backup-id={manifest.id}")
+            verify = juju_run.quoted(
+                config.identity.application, f"verify-backup backup-id={manifest.id}"
+            )
             raise RemoteError(
                 error_map.Kind.CORRUPT,
                 f"backup {manifest.id} is damaged on the primary remote, so it was not copied. To "
                 f"mark it as damaged, so that no restore relies on it, run {verify}",
             )
-        catalog = config.catalog(remote.with_rate_limit(pace))
+        catalog = config.storage.catalog(remote.with_rate_limit(pace))
         catalog.publish(manifest, path)
         if pin := job.primary.listing.pins.get(manifest.id):
             catalog.pin(manifest.id, pin)
@@ -356,14 +360,14 @@ class SegmentCopier:
         self._recorded.forget()
         self._copied.forget()
 
-    def read(self, config: keeper_files.Config, remote: rclone.Remote) -> Archives:
+    def read(self, storage: keeper_files.Storage, remote: rclone.Remote) -> Archives:
         """Return the segments on both remotes. `remote` is the secondary one."""
-        keys = config.signing_keys()
+        keys = storage.signing_keys()
         self._take_uploads()
         primary = self._recorded.segments(
-            Archive(self._store.primary(config), config.folder, keys=keys)
+            Archive(self._store.primary(storage), storage.folder, keys=keys)
         )
-        self._target = Archive(remote, config.folder, keys=keys)
+        self._target = Archive(remote, storage.folder, keys=keys)
         return Archives(primary, self._copied.segments(self._target))
 
     def copy(
@@ -374,7 +378,7 @@ class SegmentCopier:
         have: Sequence[Segment],
     ) -> int:
         """Copy segments, and return how many were intact. `have` are the copies so far."""
-        remote = self._store.secondary(config)
+        remote = self._store.secondary(config.storage)
         assert remote  # noqa: S101
         copied: list[Segment] = []
         stored = set(have)
@@ -386,7 +390,7 @@ class SegmentCopier:
                     copied += self._copy_batch(config, remote, incomplete)
         self._copied.add(copied)
         self._cluster = cluster_id
-        self._record_newest(config, remote, (*copied, *have))
+        self._record_newest(config.storage, config.standby, remote, (*copied, *have))
         return len(copied)
 
     def copy_new(self, config: keeper_files.Config) -> bool:
@@ -413,35 +417,45 @@ class SegmentCopier:
         self, config: keeper_files.Config, remote: rclone.Remote, batch: Sequence[Segment]
     ) -> tuple[Segment, ...]:
         size = sum(segment.size for segment in batch)
-        pace = schedule.rate_limits(size, config.interval).transfer
-        source = Archive(self._store.primary(config).with_rate_limit(pace), config.folder)
-        with _staging_folder(config, size, "archive segments") as folder:
+        pace = schedule.rate_limits(size, config.backups.interval).transfer
+        source = Archive(
+            self._store.primary(config.storage).with_rate_limit(pace), config.storage.folder
+        )
+        with _staging_folder(config.workspace, size, "archive segments") as folder:
             if intact := source.download_intact(batch, folder):
-                Archive(remote.with_rate_limit(pace), config.folder).upload_all(intact, folder)
+                Archive(remote.with_rate_limit(pace), config.storage.folder).upload_all(
+                    intact, folder
+                )
         if len(intact) < len(batch):
             self._recorded.forget()  # The others may have been pruned since the listing.
         return intact
 
     def _record_newest(
-        self, config: keeper_files.Config, remote: rclone.Remote, stored: Iterable[Segment]
+        self,
+        storage: keeper_files.Storage,
+        exported: keeper_files.Exported,
+        remote: rclone.Remote,
+        stored: Iterable[Segment],
     ) -> None:
         """Remember the newest copies, and write their index if a standby may follow them."""
         own = {each for each in stored if each.cluster_id == self._cluster}
         before = self._newest
         self._newest = sorted(own, key=lambda each: (each.last, each.ended))[-index.LENGTH :]
-        if config.export_fingerprint and self._newest != before:
-            content = index.render(self._newest, config.signing_keys())
+        if exported.export_fingerprint and self._newest != before:
+            content = index.render(self._newest, storage.signing_keys())
             try:
                 for name in index.list_file_names(self._newest):
-                    Archive(remote, config.folder).remote.put_bytes(name, content)
+                    Archive(remote, storage.folder).remote.put_bytes(name, content)
             except RemoteError as error:
                 log.debug("Cannot write the archive's index on the secondary remote: %s", error)
 
 
 @contextlib.contextmanager
-def _staging_folder(config: keeper_files.Config, size: int, what: str) -> Generator[pathlib.Path]:
+def _staging_folder(
+    workspace: keeper_files.Workspace, size: int, what: str
+) -> Generator[pathlib.Path]:
     """Provide a temporary folder for `size` bytes, or raise `RemoteError` if they do not fit."""
-    folder = config.own_workdir / "copy"
+    folder = workspace.own_workdir / "copy"
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     try:
         if files.space_problem(folder, size):

@@ -13,7 +13,7 @@ from backup.catalog.listing import Listing
 from backup.catalog.repository import Catalog
 from backup.continuity import expiry
 from backup.continuity.assessment import Assessment
-from backup.keeper_files import Config
+from backup.keeper_files import Storage
 from backup.pitr import archive, journal
 from backup.remote import error_map, rclone
 from backup.remote.error_map import RemoteError
@@ -125,7 +125,7 @@ class ArchivePruner:
         """Make the next call of `prune` list the archive."""
         self._archived.forget()
 
-    def prune(self, config: Config, folder: Assessment, remote: rclone.Remote) -> ArchiveSummary:
+    def prune(self, storage: Storage, folder: Assessment, remote: rclone.Remote) -> ArchiveSummary:
         """Delete the segments that are older than `archive-retention`, and describe the rest.
 
         Nothing is deleted while a backup's manifest is unreadable, because a restore from that
@@ -135,7 +135,7 @@ class ArchivePruner:
             RemoteError: the remote fails, or a needed backup has been deleted.
         """
         awaited = self._unread.blocking_id(folder.listing.unreadable, self._clock.monotonic())
-        recorded = archive.Archive(remote, config.folder, keys=config.signing_keys())
+        recorded = archive.Archive(remote, storage.folder, keys=storage.signing_keys())
         self._archived.add(self._uploads.take_new())
         found = folder.with_segments(self._archived.segments(recorded))
         points = found.points
@@ -146,7 +146,7 @@ class ArchivePruner:
                 "unreadable, and that backup may need them",
                 awaited,
             )
-        elif old and (gone := bases - _list_backup_ids(remote.child(config.folder))):
+        elif old and (gone := bases - _list_backup_ids(remote.child(storage.folder))):
             raise RemoteError(
                 error_map.Kind.NOT_FOUND,
                 f"backup {min(gone)} no longer exists, but the archived changes must be replayed "

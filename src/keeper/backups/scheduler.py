@@ -2,7 +2,8 @@
 
 Every unit runs the loop, but only the elected unit (`keeper.backups.election`) takes backups. The
 other units list the remote, so that they can report its state and take over. `policy` decides each
-step, and this module only observes and performs them.
+step, and this module only observes and performs them. `archive_steps` performs those for the
+archive, and `publisher` writes the status.
 """
 
 from __future__ import annotations
@@ -18,26 +19,25 @@ from msgspec import structs
 
 import background
 import errors
-from backup import archiver_status, keeper_files, keeper_status, schedule, worker
+from backup import keeper_files, keeper_status, schedule, worker
 from backup.continuity import vanished
-from backup.keeper_status import LocalStatus, Status
+from backup.keeper_status import LocalStatus, SchedulerStatus, Status
 from backup.pitr import auth_history, journal
 from backup.remote.error_map import Kind, RemoteError
 from etcd.admin import check_request
 from etcd.changelog import auth
 from etcd.client.api import Client
 from keeper import disk_watch
-from keeper.archiver.start import Base
 from keeper.backups import changes, policy, shared_checks
 from keeper.backups import status as statuses
-from keeper.backups.archive_watch import ArchiveWatch
-from keeper.backups.archiver_supervisor import ArchiverSupervisor
+from keeper.backups.archive_steps import ArchiveSteps
 from keeper.backups.copy_policy import CopyJob
 from keeper.backups.election import HANDOVER_DELAY, BackupElection
 from keeper.backups.folder import BackupFolder
-from keeper.backups.policy import POLL_INTERVAL, ArchiveSummary, BackupView, Poll, Step, Timers
+from keeper.backups.policy import POLL_INTERVAL, BackupView, Poll, Step
+from keeper.backups.publisher import StatusPublisher
 from keeper.backups.replicator import Replicator
-from keeper.backups.retention import ArchivePruner
+from keeper.backups.timing import Timekeeper
 from keeper.backups.verifier import Verifier
 from keeper.host import REAL, KeeperHost
 
@@ -46,9 +46,6 @@ log = logging.getLogger("etcd-keeper")
 _MAX_BACKOFF = 60.0  # longest wait after an error, in seconds
 _CLOCK_STEP = 10.0  # seconds; the clock of a machine that resumes from a snapshot jumps further
 _ERRORS = (errors.EtcdError, RemoteError, OSError)
-# If only timestamps and the revision have changed, the file is rewritten at most once in this many
-# seconds.
-_STATUS_INTERVAL = 15.0
 
 
 class BackupScheduler:
@@ -68,21 +65,16 @@ class BackupScheduler:
         `keeper_files` describes the files. `local_status` returns the state of the local
         snapshots, or None if it is not known yet.
         """
-        self._trigger_hook = trigger_hook
-        self._config_file = config
+        self._inputs = keeper_files.INPUTS.at(config)
         self._status_file = status
         self._cache = cache
         self._host = host
-        self._etcd = host.etcd
-        self._clock = host.clock
-        self._local_status = local_status
-        self._started_at = self._clock.time()
 
-        self._writer = StatusWriter(status)
+        # Each of these keeps the state of one duty.
+        self._timekeeper = Timekeeper(host.clock)
+        self._publisher = StatusPublisher(status, trigger_hook, local_status, host.clock)
         self._election = BackupElection(host.etcd.cluster)
-        self._archiver = ArchiverSupervisor(archiver_status.FILE.beside(status).path, host)
-        self._pruner = ArchivePruner(journal.FILE.beside(status).path, host)
-        self._watch = ArchiveWatch(journal.FILE.beside(status).path)
+        self._archive = ArchiveSteps(status, self._timekeeper, host)
         self._replicator = Replicator(cache.with_name("copies"), host)
         self._verifier = Verifier(journal.FILE.beside(status).path, host)
         self._first_data = changes.FirstData()
@@ -90,13 +82,12 @@ class BackupScheduler:
 
         self._config: keeper_files.Config | None = None
         self._folder: BackupFolder | None = None
-        self._archive = ArchiveSummary()
         self._reported: tuple[object, ...] = (None,)  # the inputs of `_report_folder`
-        self._timers = Timers()
-        self._clock_offset = self._clock.time() - self._clock.monotonic()
-        self.status = structs.replace(
-            keeper_status.FILE.at(status).read(), listed_at=0.0, checked_at=0.0
-        )
+
+    @property
+    def status(self) -> Status:
+        """The keeper's current status."""
+        return self._publisher.status
 
     def step(self) -> float:
         """Do whatever is due, and return the seconds until the next step."""
@@ -106,9 +97,10 @@ class BackupScheduler:
             if self._is_outage(error):
                 return self._pause(statuses.OUTAGE)
             self._fail(self._root_watch.problem or str(error))
-            return schedule.next_retry_time(0.0, self.status.failures, _MAX_BACKOFF)
+            return schedule.next_retry_time(0.0, self.status.scheduler.failures, _MAX_BACKOFF)
         except ValueError as error:
-            self._publish(structs.replace(self.status, role="blind", error=str(error)))
+            self._publisher.update("scheduler", role="blind", error=str(error))
+            self._publisher.publish()
         except Exception as error:  # the caller's task logs it and calls `step` again
             self._fail(background.describe(error))
             raise
@@ -116,7 +108,7 @@ class BackupScheduler:
 
     def close(self) -> None:
         """Stop background work, resign from the election and close the connections."""
-        self._archiver.close()
+        self._archive.archiver.close()
         self._verifier.close()
         self._replicator.close()
         self._election.close()
@@ -126,95 +118,103 @@ class BackupScheduler:
     def _run(self) -> float:
         self._check_clock()
         config = self._read_config()
-        now = self._clock.time()
-        self._root_watch.check(config.data_root if config else None)
+        now = self._host.clock.time()
+        self._root_watch.check(config.workspace.data_root if config else None)
         if config is None or config.off:
             self.close()
-            self._publish(statuses.switch_off(self.status))
+            self._publisher.publish(statuses.switch_off(self.status))
             return POLL_INTERVAL
-        if self.status.generation not in (0, config.generation):
+        if self.status.generation not in (0, config.lineage.generation):
             self._verifier.close()
-        self.status = statuses.follow_generation(self.status, config.generation, now)
-        if self._etcd.blocks_clients():
-            self._archiver.close()
+        self._publisher.status = statuses.follow_generation(
+            self.status, config.lineage.generation, now
+        )
+        if self._host.etcd.blocks_clients():
+            self._archive.archiver.close()
             self._verifier.close()
             self._election.disconnect()
             return self._pause(statuses.CLOSED)
-        if self._etcd.is_diverged():
+        if self._host.etcd.is_diverged():
             self.close()
             return self._pause(statuses.DIVERGED)
-        if statuses.awaits_keys(config, abs(now - self._started_at)):
+        if statuses.awaits_keys(config.identity, config.storage, self._timekeeper.uptime):
             return self._pause(statuses.NO_KEYS)
-        if self.status.role == "off":  # the first listing of a remote can take minutes
-            self._publish(structs.replace(self.status, role="candidate"))
+        if self.status.scheduler.role == "off":  # the first listing of a remote can take minutes
+            self._publisher.update("scheduler", role="candidate")
+            self._publisher.publish()
         client = self._election.connect(config, now)
         poll = self._poll(config, client)
         return self._run_steps(client, poll) if poll else self._pause(statuses.OUTAGE)
 
     def _check_clock(self) -> None:
-        offset = self._clock.time() - self._clock.monotonic()
-        jump = offset - self._clock_offset
-        self._clock_offset = offset
+        jump = self._timekeeper.take_jump()
         if jump > _CLOCK_STEP:
             self._suspect_revert()
         elif jump < -schedule.MAX_CLOCK_SKEW:  # The timers would expire far too late.
-            self._timers = Timers()
-            self._watch.forget()
+            self._timekeeper.clear()
+            self._archive.watch.forget()
             self._verifier.end_delay()
             self._election.reset_timers()
 
     def _suspect_revert(self) -> None:
-        self._set_timers(listed_at=0.0)
+        self._timekeeper.set(listed_at=0.0)
         if self._folder:
             self._folder.suspect_revert()
 
     def _read_config(self) -> keeper_files.Config | None:
         try:
-            config = keeper_files.INPUTS.at(self._config_file).load().optional_config
+            config = self._inputs.load().optional_config
         except FileNotFoundError:
             config = None
         if config is None:
             return None
         before = self._config
         self._config = config
+        self._publisher.unit = config.identity.unit
         if config != before:
             self._election.disconnect()
-            self._set_timers(listed_at=0.0, backup_failed_at=0.0, pruned_at=0.0)
+            self._timekeeper.set(listed_at=0.0, backup_failed_at=0.0, pruned_at=0.0)
         # Clean up the working directories only at start-up. Later, the thread that copies backups
         # to the secondary remote may be using `own_workdir`.
         if before is None:
-            worker.remove_work_files(config)
-            shutil.rmtree(config.own_workdir, ignore_errors=True)
+            worker.remove_work_files(config.workspace)
+            shutil.rmtree(config.workspace.own_workdir, ignore_errors=True)
         return config
 
     def _poll(self, config: keeper_files.Config, client: Client) -> Poll | None:
         """Read etcd's state and take part in the election. Return None if etcd has no leader."""
-        here = client.status(config.local)
+        here = client.status(config.connection.local)
         if not here.leader:
             return None
         voters = [m for m in client.members(linearizable=False).members if not m.learner]
         folder = self._open_folder(config, here.cluster_id)
-        if client.revision() < self.status.revision:
+        if client.revision() < self.status.scheduler.revision:
             self._suspect_revert()
         elected = blocked = False
         if policy.may_campaign(folder.assessment):
-            joining = config.archive_interval and not self._timers.elected_at and len(voters) > 1
-            stale = self._clock.time() - self._timers.listed_at > policy.RECENT
+            joining = (
+                config.backups.archive_interval
+                and not self._timekeeper.timers.elected_at
+                and len(voters) > 1
+            )
+            stale = self._host.clock.time() - self._timekeeper.timers.listed_at > policy.RECENT
             if joining and stale and not self._election.elected_member():
                 # Only a unit that can reach the remote may displace another unit's archiver.
                 self._read_folder(folder, client)
-            elected, blocked = self._election.run_election(voters, here, self._clock.time())
+            elected, blocked = self._election.run_election(voters, here, self._host.clock.time())
             if joining and elected:
-                self._clock.sleep(HANDOVER_DELAY)
+                self._host.clock.sleep(HANDOVER_DELAY)
         else:
             self._election.resign()
-        self._set_timers(
-            elected_at=(self._timers.elected_at or self._clock.time()) if elected else 0.0
+        self._timekeeper.set(
+            elected_at=(self._timekeeper.timers.elected_at or self._host.clock.time())
+            if elected
+            else 0.0
         )
         self._collect_reports()
         if elected and folder.assessment and (newest := folder.assessment.newest):
             with contextlib.suppress(errors.EtcdError):  # This must not prevent a backup.
-                self._first_data.poll(client, newest, self._clock.time())
+                self._first_data.poll(client, newest, self._host.clock.time())
         return Poll(
             cluster_id=here.cluster_id,
             revision=client.revision(),
@@ -222,39 +222,40 @@ class BackupScheduler:
             elected=elected,
             rank=self._election.rank,
             writes_blocked=blocked,
-            elected_member=config.member if elected else self._election.elected_member(),
-            check_requested=bool(self._watch.result.at) and check_request.take(client),
+            elected_member=config.identity.member if elected else self._election.elected_member(),
+            check_requested=bool(self._archive.watch.result.at) and check_request.take(client),
         )
 
     def _open_folder(self, config: keeper_files.Config, cluster_id: int) -> BackupFolder:
         """Return the folder, and forget the previous one if the remote or the cluster changed."""
-        if self._folder is None or not self._folder.is_for(config, cluster_id):
-            self._archiver.close()
+        if self._folder is None or not self._folder.is_for(config.storage, cluster_id):
+            self._archive.archiver.close()
             self._verifier.close()
             memories = self._status_file.with_name(keeper_files.FOLDERS.name)
             folder = BackupFolder(config, cluster_id, self._cache, memories, self._host)
             if self._folder:
                 folder.continue_from(self._folder)
             self._folder = folder
-            self._archive = ArchiveSummary()
-            self._forget_archive()
+            self._archive.leave_folder()
         self._folder.config = config
         return self._folder
 
     def _collect_reports(self) -> None:
         """Put the news from the election and from the verifier into the status."""
         if forged := self._election.take_forged_value():
-            now = self._clock.time()
-            self.status = structs.replace(self.status, forged_value=forged, forged_at=now)
+            now = self._host.clock.time()
+            self._publisher.update("scheduler", forged_value=forged, forged_at=now)
         if ended := self._verifier.take_result():
             # A verification that could not finish does not clear an earlier failure.
-            earlier = self.status.verification_error if ended.inconclusive_error else ""
-            self.status = structs.replace(
-                self.status,
+            earlier = (
+                self.status.verification.verification_error if ended.inconclusive_error else ""
+            )
+            self._publisher.update(
+                "verification",
                 verification_error=ended.verification_error or earlier,
                 inconclusive_error=ended.inconclusive_error,
             )
-            self._set_timers(listed_at=0.0)
+            self._timekeeper.set(listed_at=0.0)
 
     def _build_view(
         self, poll: Poll, done: tuple[type[Step], ...], auth_changed: bool
@@ -264,18 +265,18 @@ class BackupScheduler:
         found = self._folder.assessment
         last = found.current[0] if found and found.current else None
         return BackupView(
-            now=self._clock.time(),
+            now=self._host.clock.time(),
             config=config,
             poll=poll,
             folder=found,
             status=self.status,
-            timers=self._timers,
-            archiver=self._archiver.status,
-            archive=self._archive,
-            check=self._watch.result,
+            timers=self._timekeeper.timers,
+            archiver=self._archive.archiver.status,
+            archive=self._archive.summary,
+            check=self._archive.watch.result,
             verifying=self._verifier.state,
             first_data_at=self._first_data.unsaved_since(last) if last else 0.0,
-            restoring=poll.elected and self._etcd.is_restoring(config),
+            restoring=poll.elected and self._host.etcd.is_restoring(config.workspace),
             auth_changed=auth_changed,
             done=done,
         )
@@ -303,9 +304,11 @@ class BackupScheduler:
                 self._supervise(step, view, client)
             case policy.Skip():
                 if view.poll.elected:
-                    log.info("Skipping the backup: nothing changed since %s", view.status.newest)
-                self.status = structs.replace(self.status, unchanged_at=view.now)
-                self._set_timers(backup_failed_at=0.0)
+                    log.info(
+                        "Skipping the backup: nothing changed since %s", view.status.backups.newest
+                    )
+                self._publisher.update("backups", unchanged_at=view.now)
+                self._timekeeper.set(backup_failed_at=0.0)
             case policy.Verify():
                 assert view.folder  # noqa: S101
                 self._verifier.start(view.config, view.folder.listing, step.backup)
@@ -325,143 +328,105 @@ class BackupScheduler:
                 with self._attempting_backup():
                     folder.claim()
             case policy.Claim():
-                self._set_timers(recorded_at=view.now)
+                self._timekeeper.set(recorded_at=view.now)
                 with _optional("write the owner file again", logging.INFO):
                     folder.claim()
-                    self._set_timers(recorded_at=0.0)
+                    self._timekeeper.set(recorded_at=0.0)
             case policy.Renew():
-                self._set_timers(renewed_at=view.now)
+                self._timekeeper.set(renewed_at=view.now)
                 with _optional("renew the records in the backup folder", logging.INFO):
                     folder.renew(step.backup_ids, marker=step.marker)
             case policy.SendHeartbeat():
-                self._set_timers(heartbeat_at=view.now, heartbeat_period=step.period)
+                self._timekeeper.set(heartbeat_at=view.now, heartbeat_period=step.period)
                 with _optional("write the heartbeat to the backup folder", logging.DEBUG):
-                    self._set_timers(heartbeat_period=folder.send_heartbeat(step.period))
+                    self._timekeeper.set(heartbeat_period=folder.send_heartbeat(step.period))
             case policy.BackUp():
                 self._back_up(step, folder, client)
             case policy.CheckArchive():
                 self._check_archive(step, view, folder)
             case policy.PruneArchive():
-                assert view.folder  # noqa: S101
-                self._set_timers(pruned_at=view.now)
-                self._archive = structs.replace(self._archive, outdated=True)
                 with _optional("prune the archive", logging.WARNING):
-                    self._archive = self._pruner.prune(view.config, view.folder, folder.remote)
+                    self._archive.prune(view, folder.remote)
             case policy.DeleteBackups():
-                self._set_timers(swept_at=view.now)
+                self._timekeeper.set(swept_at=view.now)
                 with _optional("delete expired backups", logging.WARNING):
                     self._delete_backups(step, folder)
             case _:
                 raise AssertionError(step)
 
     def _read_folder(self, folder: BackupFolder, client: Client) -> None:
-        began = self._clock.time()
-        before = folder.assessment if self._timers.elected_at else None
+        began = self._host.clock.time()
+        before = folder.assessment if self._timekeeper.timers.elected_at else None
         copies = self._replicator.take_vanished()
         folder.read(client)
         assert folder.assessment  # noqa: S101
-        noticed_at = self.status.vanished_at
-        found = folder.assessment
-        self.status = vanished.update(self.status, before, found, folder.config, copies)
-        if self.status.vanished_at != noticed_at:  # Segments may have gone with the backups.
-            self._prune_again()
-            self._set_timers(checked_at=0.0)
-        self._set_timers(listed_at=began)
+        known = self.status.losses
+        losses = vanished.update(known, before, folder.assessment, folder.config.backups, copies)
+        self._publisher.status = structs.replace(self.status, losses=losses)
+        if losses.vanished_at != known.vanished_at:  # Segments may have gone with the backups.
+            self._archive.prune_again()
+            self._timekeeper.set(checked_at=0.0)
+        self._timekeeper.set(listed_at=began)
 
     def _check_archive(
         self, step: policy.CheckArchive, view: BackupView, folder: BackupFolder
     ) -> None:
-        assert view.folder and view.archiver  # noqa: S101
-        self._set_timers(probed_at=view.now)
-        uploaded = view.archiver.stored if view.archiver.cluster_id == folder.cluster_id else 0
-        try:
-            if step.probe and self._watch.probe(view.config, folder.remote):
-                return
-            self._set_timers(checked_at=view.now)
-            count = self._watch.check(
-                view.config, view.folder, folder.remote, uploaded, view.now, thorough=step.thorough
-            )
-        except (RemoteError, OSError) as error:  # A broken archive must not stop the backups.
-            log.warning("Cannot check the archive: %s", error)
-            return
-        if count:
-            count += self.status.vanished_segments
+        assert view.folder  # noqa: S101
+        if count := self._archive.check(step, view, folder.remote):
+            losses = self.status.losses
             # The operator may have accepted the loss since the folder was listed.
-            at = max(self.status.vanished_at, view.folder.listing.listed_at)
-            self.status = structs.replace(self.status, vanished_segments=count, vanished_at=at)
-            self._prune_again()
-
-    def _prune_again(self) -> None:
-        """Have the archive listed for pruning, because it has lost objects."""
-        self._pruner.forget_listing()
-        self._archive = structs.replace(self._archive, restorable_since=0.0)
-        self._set_timers(pruned_at=0.0)
-
-    def _forget_archive(self) -> None:
-        self._watch.forget()
-        self._set_timers(checked_at=0.0)
+            at = max(losses.vanished_at, view.folder.listing.listed_at)
+            count += losses.vanished_segments
+            self._publisher.update("losses", vanished_segments=count, vanished_at=at)
+            self._archive.prune_again()
 
     def _delete_backups(self, step: policy.DeleteBackups, folder: BackupFolder) -> None:
         removed, error = folder.delete(step.ids)
-        self.status = structs.replace(self.status, delete_error=error)
-        if removed and self._timers.full_at:  # The next attempt may fit, so it need not wait.
-            self._set_timers(backup_failed_at=0.0)
+        self._publisher.update("pruning", delete_error=error)
+        if (
+            removed and self._timekeeper.timers.full_at
+        ):  # The next attempt may fit, so it need not wait.
+            self._timekeeper.set(backup_failed_at=0.0)
 
     def _supervise(self, step: policy.Supervise, view: BackupView, client: Client) -> None:
         assert view.folder  # noqa: S101
-        config = view.config
         if not step.verifies:
             self._verifier.close()
-        base = None
-        if step.archives and view.folder.newest:
-            base = Base.from_manifest(view.folder.newest)
-        elif step.archives and config.archive_interval:
-            base = Base.before_first_backup(
-                view.poll.revision, view.now, auth.read_current(client)
-            )
-        if self._archiver.ensure(config, base):
-            self._set_timers(pruned_at=0.0)  # What the archive needs is unknown or out of date.
-        if base is None or not config.archive_interval:  # Another unit may prune meanwhile.
-            self._forget_archive()
-        self._watch.follow(config, view.folder)
-        if step.uploads:
-            self._archiver.upload_leftovers(config)
-        else:
-            self._archiver.clear_status()
+        self._archive.supervise(step, view, client)
         needed = view.verifying.in_use | view.archive.bases
-        copies = self._replicator.poll(CopyJob(config, view.folder, step.copies, needed), view.now)
-        after = structs.replace(view, archiver=self._archiver.status, check=self._watch.result)
-        self._publish(statuses.describe_poll(after, view.folder, copies))
+        job = CopyJob(view.config, view.folder, step.copies, needed)
+        copies = self._replicator.poll(job, view.now)
+        archive = self._archive
+        after = structs.replace(view, archiver=archive.archiver.status, check=archive.watch.result)
+        self._publisher.publish(statuses.describe_poll(after, view.folder, copies))
 
     def _back_up(self, step: policy.BackUp, folder: BackupFolder, client: Client) -> None:
         if cancelled := self._verifier.free_disk_for_backup():
-            self._publish(structs.replace(self.status, inconclusive_error=cancelled))
+            self._publisher.update("verification", inconclusive_error=cancelled)
+            self._publisher.publish()
         with self._attempting_backup():
-            manifest = self._etcd.back_up(
+            manifest = self._host.etcd.back_up(
                 folder.config, client, folder.remote, self._cache, step.compare, step.urgent
             )
         log.info("Stored backup %s in %.1f s", manifest.id, manifest.duration)
         folder.add(manifest)
-        self._set_timers(
+        self._timekeeper.set(
             backup_failed_at=0.0,
             full_at=0.0,
-            uncompared_at=0.0 if step.compare else self._clock.time(),
-            replacements=self._timers.replacements + 1 if step.replaces else 0,
+            uncompared_at=0.0 if step.compare else self._host.clock.time(),
+            replacements=self._timekeeper.timers.replacements + 1 if step.replaces else 0,
         )
-        self.status = statuses.succeed(self.status)
+        self._publisher.update("scheduler", error="", failures=0)
 
     @contextlib.contextmanager
     def _attempting_backup(self) -> Generator[None]:
         try:
             yield
         except Exception as error:
-            now = self._clock.time()
+            now = self._host.clock.time()
             is_full = isinstance(error, RemoteError) and error.kind is Kind.FULL
-            self._set_timers(backup_failed_at=now, full_at=now if is_full else 0.0)
+            self._timekeeper.set(backup_failed_at=now, full_at=now if is_full else 0.0)
             raise
-
-    def _set_timers(self, **times: float) -> None:
-        self._timers = structs.replace(self._timers, **times)
 
     # Reporting
 
@@ -472,21 +437,24 @@ class BackupScheduler:
         if found is None or all(map(operator.is_, inputs, self._reported)):
             return view
         self._reported = inputs
-        taken = ((m, found.taken_at(m, view.config.unit, view.now)) for m in found.current)
+        taken = (
+            (m, found.taken_at(m, view.config.identity.unit, view.now)) for m in found.current
+        )
         shared_checks.write(self._status_file, taken)
-        self.status = statuses.describe_folder(view, found)
+        self._publisher.status = statuses.describe_folder(view, found)
         return structs.replace(view, status=self.status)
 
     def _finish(self, view: BackupView) -> None:
         """Publish the result of a poll that had no error."""
         found = view.folder
-        status = self.status
         if found and view.poll.elected and not found.denial:
             due = max(policy.next_backup_at(view, found), view.now)
-            status = structs.replace(status, next_at=due)
+            self._publisher.update("scheduler", next_at=due)
         else:
-            self._set_timers(backup_failed_at=0.0)
-        self._publish(status if self._timers.backup_failed_at else statuses.succeed(status))
+            self._timekeeper.set(backup_failed_at=0.0)
+        outcome = self.status.scheduler
+        is_failing = self._timekeeper.timers.backup_failed_at
+        self._publish_outcome(outcome if is_failing else statuses.succeed(outcome))
 
     def _is_outage(self, error: Exception) -> bool:
         """Return whether an error only shows that the cluster or this unit's member is down.
@@ -495,30 +463,27 @@ class BackupScheduler:
         certificate that is wrong, and then nothing else would report the missing backups.
         Nor is a backup that times out right after a successful poll, because it may do so forever.
         """
-        if isinstance(error, errors.NoQuorumError) and not self._timers.backup_failed_at:
+        if (
+            isinstance(error, errors.NoQuorumError)
+            and not self._timekeeper.timers.backup_failed_at
+        ):
             return True
-        return isinstance(error, errors.EtcdError) and self._etcd.is_down()
+        return isinstance(error, errors.EtcdError) and self._host.etcd.is_down()
 
     def _pause(self, reason: str) -> float:
         """Report why no backup can be attempted, and return the seconds until the next step."""
-        self._set_timers(backup_failed_at=0.0)
-        self._publish(statuses.pause(self.status, reason, self._clock.time()))
+        self._timekeeper.set(backup_failed_at=0.0)
+        self._publish_outcome(
+            statuses.pause(self.status.scheduler, reason, self._host.clock.time())
+        )
         return POLL_INTERVAL
 
     def _fail(self, message: str) -> None:
         log.warning("Error in the backup scheduler, which will try again: %s", message)
-        self._publish(statuses.fail(self.status, message))
+        self._publish_outcome(statuses.fail(self.status.scheduler, message))
 
-    def _publish(self, status: keeper_files.Status) -> None:
-        """Write the status, and trigger a hook if a problem has appeared or cleared."""
-        now = self._clock.time()
-        unit = self._config.unit if self._config else status.unit
-        local = self._local_status() or LocalStatus(status.local_error, status.local_stuck)
-        self.status = structs.replace(
-            status, at=now, unit=unit, local_error=local.error, local_stuck=local.stuck
-        )
-        if self._writer.write(self.status, self._archiver.status_message(now)) and self._config:
-            self._trigger_hook()
+    def _publish_outcome(self, outcome: SchedulerStatus) -> None:
+        self._publisher.publish(structs.replace(self.status, scheduler=outcome))
 
 
 @contextlib.contextmanager
@@ -528,42 +493,3 @@ def _optional(work: str, level: int) -> Generator[None]:
         yield
     except RemoteError as error:
         log.log(level, "Cannot %s: %s", work, error)
-
-
-class StatusWriter:
-    """Remembers what the status file holds."""
-
-    def __init__(self, path: pathlib.Path) -> None:
-        self._file = keeper_status.FILE.at(path)
-        self._written_at = 0.0
-        self._written: Status | None = None  # without the fields that change on every poll
-        # None makes the first `write` report a change. That is needed if the previous keeper had a
-        # problem: it may be over by now, but the unit's status shows it until a hook runs.
-        self._problems: tuple[bool, bool, bool, str] | None = None
-        before = self._file.read()
-        archive = archiver_status.FILE.beside(path).read().problem_message(before.at)
-        advised = before.vanished_count or before.backup_reason
-        if not (before.problem_message(before.at, archive) or advised):
-            self._problems = False, before.local_stuck, False, ""
-
-    def write(self, status: Status, archive_problem: str) -> bool:
-        """Write the status if needed. Return whether a problem has appeared or cleared."""
-        stable = structs.replace(
-            status, at=0.0, revision=0, next_at=0.0, paused_at=0.0, listed_at=0.0
-        )
-        failing = bool(status.problem_message(status.at, archive_problem))
-        problems = failing, status.local_stuck, bool(status.vanished_count), status.backup_reason
-        changed = problems != self._problems
-        self._problems = problems
-        if (
-            changed
-            or stable != self._written
-            or abs(status.at - self._written_at) > _STATUS_INTERVAL
-        ):
-            self._written_at = status.at
-            self._written = stable
-            try:
-                self._file.write(status)
-            except OSError as error:  # this disk may be full while backups use another
-                log.warning("Cannot write %s: %s", self._file, error.strerror)
-        return changed

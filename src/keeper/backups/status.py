@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-import msgspec
 from msgspec import structs
 
 from backup.continuity import summary
+from backup.keeper_status import Losses, PruningStatus
 from keeper.backups import policy
 
 if TYPE_CHECKING:
     from backup.continuity.assessment import Assessment
-    from backup.keeper_files import Config
-    from backup.keeper_status import Status
+    from backup.keeper_files import Identity, Storage
+    from backup.keeper_status import CopyStatus, SchedulerStatus, Status
     from keeper.backups.policy import BackupView
 
 CLOSED = "backups are paused until the restored cluster is confirmed to be working"
@@ -26,37 +26,23 @@ PAUSES = (CLOSED, DIVERGED, OUTAGE, NO_KEYS)
 _KEYS_WAIT = 600.0  # seconds after which an unsigned backup is better than none
 
 
-def awaits_keys(config: Config, uptime: float) -> bool:
+def awaits_keys(identity: Identity, storage: Storage, uptime: float) -> bool:
     """Return whether a keeper that has run for `uptime` seconds should wait for signing keys.
 
     A single unit is the Juju leader, which creates the keys before it starts its keeper.
     """
-    return config.units > 1 and not config.keys and uptime < _KEYS_WAIT
-
-
-class CopyStatus(msgspec.Struct, frozen=True):
-    """The fields of `Status` about the secondary remote."""
-
-    copies: int = 0
-    copied_at: float = 0.0
-    uncopied: int = 0
-    changes_copied_at: float = 0.0
-    copy_error: str = ""
+    return identity.units > 1 and not storage.keys and uptime < _KEYS_WAIT
 
 
 def switch_off(status: Status) -> Status:
     """Return the status of a keeper that takes no scheduled backups."""
     return structs.replace(
-        succeed(status),
-        role="off",
-        interval=0.0,
-        verification_error="",
-        archive_since=0.0,
-        write_denial="",
-        mismatch="",
-        vanished=(),
-        vanished_copies=0,
-        vanished_segments=0,
+        status,
+        scheduler=structs.replace(succeed(status.scheduler), role="off", interval=0.0),
+        folder=structs.replace(status.folder, write_denial="", mismatch=""),
+        verification=structs.replace(status.verification, verification_error=""),
+        archive=structs.replace(status.archive, archive_since=0.0),
+        losses=Losses(vanished_at=status.losses.vanished_at),
     )
 
 
@@ -65,25 +51,22 @@ def follow_generation(status: Status, generation: int, now: float) -> Status:
     if status.generation in (0, generation):
         return structs.replace(status, generation=generation)
     return structs.replace(
-        succeed(status),
+        status,
         generation=generation,
-        verification_error="",
-        inconclusive_error="",
-        write_denial="",
-        mismatch="",
-        paused_at=now,
-        doubted="",
-        checked_at=0.0,
-        hole_end=0,
+        scheduler=structs.replace(succeed(status.scheduler), paused_at=now),
+        folder=structs.replace(status.folder, write_denial="", mismatch=""),
+        backups=structs.replace(status.backups, doubted=""),
+        verification=status.verification.without_errors(),
+        archive=structs.replace(status.archive, checked_at=0.0, hole_end=0),
     )
 
 
-def pause(status: Status, reason: str, now: float) -> Status:
-    """Return the status of a keeper that cannot attempt a backup. See `pauses`."""
+def pause(status: SchedulerStatus, reason: str, now: float) -> SchedulerStatus:
+    """Return the status of a keeper that cannot attempt a backup. See `PAUSES`."""
     return structs.replace(status, role="blind", error=reason, failures=0, paused_at=now)
 
 
-def fail(status: Status, message: str) -> Status:
+def fail(status: SchedulerStatus, message: str) -> SchedulerStatus:
     """Return the status after an error. Only the elected unit counts its failures."""
     if status.role == "holder":
         return structs.replace(status, error=message, failures=status.failures + 1)
@@ -91,7 +74,7 @@ def fail(status: Status, message: str) -> Status:
     return structs.replace(status, role="blind", error=message, failures=failures)
 
 
-def succeed(status: Status) -> Status:
+def succeed(status: SchedulerStatus) -> SchedulerStatus:
     """Return the status without any earlier failure."""
     return structs.replace(status, error="", failures=0)
 
@@ -100,48 +83,60 @@ def describe_poll(view: BackupView, folder: Assessment, copies: CopyStatus) -> S
     """Return the status after a successful poll of etcd and of the background work."""
     status = view.status
     poll = view.poll
-    status = structs.replace(
-        status,
+    scheduler = structs.replace(
+        status.scheduler,
         role="holder" if poll.elected else "candidate",
         elected_member=poll.elected_member,
-        interval=view.config.interval,
+        interval=view.config.backups.interval,
         revision=poll.revision,
         writes_blocked=poll.writes_blocked,
-        error="" if status.error in PAUSES else status.error,
+        error="" if status.scheduler.error in PAUSES else status.scheduler.error,
+    )
+    archive = structs.replace(
+        status.archive,
         window_since=view.archive.restorable_since if view.archiver else 0.0,
         checked_at=view.check.at if view.archiver and view.check.holds_for(folder) else 0.0,
         hole_end=policy.find_hole_end(view),
-        **structs.asdict(copies),
     )
+    verification = status.verification
+    pruning = status.pruning
     if not poll.elected:  # Only the elected unit reports these.
-        return structs.replace(
-            status,
-            verification_error="",
-            inconclusive_error="",
-            delete_error="",
-            overdue=0,
-            overdue_at=0.0,
-        )
-    damage = folder.current[0].damage if folder.current else ""
-    return structs.replace(status, verification_error=damage) if damage else status
+        verification = verification.without_errors()
+        pruning = structs.replace(pruning, delete_error="", overdue=0, overdue_at=0.0)
+    elif folder.current and (damage := folder.current[0].damage):
+        verification = structs.replace(verification, verification_error=damage)
+    return structs.replace(
+        status,
+        scheduler=scheduler,
+        verification=verification,
+        archive=archive,
+        pruning=pruning,
+        secondary=copies,
+    )
 
 
 def describe_folder(view: BackupView, folder: Assessment) -> Status:
     """Return the status after the folder was listed or changed."""
     status = summary.summarise(view.status, folder, view.now)
-    now = view.now
     # Verifying the archive needs two backups with different revisions.
     verifiable = len({each.revision for each in folder.current}) > 1
-    archive_since = (status.archive_since or now) if verifiable else now
+    since = (status.archive.archive_since or view.now) if verifiable else view.now
+    archives = view.config.backups.archive_interval
     # Only the elected unit knows which expired backups the archive still needs.
     overdue = len(policy.find_expired(view, folder)) if view.poll.elected else 0
-    # A backlog is a problem only if it stays above its lowest value for long.
-    new_low = not status.least_overdue or overdue < status.least_overdue
     return structs.replace(
         status,
-        archive_since=archive_since if view.config.archive_interval else 0.0,
+        archive=structs.replace(status.archive, archive_since=since if archives else 0.0),
+        pruning=_follow_backlog(status.pruning, overdue, view.now),
+    )
+
+
+def _follow_backlog(before: PruningStatus, overdue: int, now: float) -> PruningStatus:
+    # A backlog is a problem only if it stays above its lowest value for long.
+    new_low = not before.least_overdue or overdue < before.least_overdue
+    return PruningStatus(
         overdue=overdue,
-        least_overdue=overdue if new_low else status.least_overdue,
-        overdue_at=(now if new_low else status.overdue_at or now) if overdue else 0.0,
-        delete_error=status.delete_error if overdue else "",
+        least_overdue=overdue if new_low else before.least_overdue,
+        overdue_at=(now if new_low else before.overdue_at or now) if overdue else 0.0,
+        delete_error=before.delete_error if overdue else "",
     )

@@ -41,7 +41,7 @@ _NO_ROOM = "not enough disk space on this unit to verify one backup while taking
 
 
 class VerificationErrors(NamedTuple):
-    """The fields of `keeper_files.Status` that describe how a verification ended."""
+    """The fields of `VerificationStatus` that describe how a verification ended."""
 
     verification_error: str = ""
     inconclusive_error: str = ""
@@ -120,13 +120,13 @@ class Verifier:
 
     def _run(self, config: keeper_files.Config, listing: Listing, manifest: Manifest) -> None:
         try:
-            config.own_workdir.mkdir(mode=0o700, parents=True, exist_ok=True)
+            config.workspace.own_workdir.mkdir(mode=0o700, parents=True, exist_ok=True)
             needed = _COPIES * (manifest.full_size or manifest.size)
-            self._disk_tight = bool(files.space_problem(config.own_workdir, needed))
-            root = self._host.store.primary(config)
-            catalog = config.catalog(root)
+            self._disk_tight = bool(files.space_problem(config.workspace.own_workdir, needed))
+            root = self._host.store.primary(config.storage)
+            catalog = config.storage.catalog(root)
             verified = verify_backup(config, catalog, manifest, self._cancelled, self._host)
-            if config.archive_interval:
+            if config.backups.archive_interval:
                 listing = listing.with_backup(verified)
                 recent = journal.read(self._journal) if self._journal else ()
                 verify_archive(
@@ -182,7 +182,7 @@ def verify_backup(
             catalog.update_manifest(manifest.with_damage(error))
         raise
     finally:
-        worker.remove_work_files(config)
+        worker.remove_work_files(config.workspace)
     verified = found.record(manifest, host.clock.time())
     catalog.update_manifest(verified)
     if found.matched is False:
@@ -216,10 +216,10 @@ def verify_archive(
         RemoteError: the data differs, or the archive cannot be downloaded.
         OSError: the disk is full.
     """
-    ours = [m for m in listing.manifests if m.id in listing.authentic or not config.keys]
+    ours = [m for m in listing.manifests if m.id in listing.authentic or not config.storage.keys]
     if _revision_already_verified(ours, manifest):
         return _mark_archive_verified(catalog, manifest, host.clock.time())
-    recorded = archive.Archive(remote, config.folder, keys=config.signing_keys())
+    recorded = archive.Archive(remote, config.storage.folder, keys=config.storage.signing_keys())
     target = manifest.revision, manifest.cluster_id
     plan = RecoveryPoints(listing, recent).plan_roll_forward(*target)
     if plan is None or plan.base not in ours:
@@ -246,7 +246,7 @@ def verify_archive(
         gone = "segments were deleted, or expired under archive-retention, before being verified"
         raise InconclusiveError(gone) from error
     finally:
-        worker.remove_work_files(config)
+        worker.remove_work_files(config.workspace)
     log.info(
         "Verified the archive up to %s in %.1f s", manifest.id, host.clock.monotonic() - began
     )

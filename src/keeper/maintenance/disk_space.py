@@ -39,8 +39,8 @@ class DiskSpace:
     def poll(self, inputs: keeper_files.Inputs) -> None:
         """Trigger a hook if the unit's status must change, and release the WAL if that is due."""
         config = inputs.config
-        room = _measure(config)
-        findings = (room.needs_warning, bool(disks.describe_full(config.data_root)))
+        room = _measure(config.workspace)
+        findings = (room.needs_warning, bool(disks.describe_full(config.workspace.data_root)))
         if findings != self._findings:
             self._findings = findings
             self._trigger_hook()
@@ -48,28 +48,28 @@ class DiskSpace:
             return
         if policy.may_free_space(inputs.maintenance, inputs.hold):
             try:
-                _release_wal(config)
+                _release_wal(config.connection, config.workspace)
             except errors.EtcdError as error:  # The monitor reports what is wrong.
                 log.debug("Cannot release the write-ahead log: %s", error)
 
 
-def _measure(config: keeper_files.Config) -> Room:
-    return inspection.measure_room(DataRoot(config.data_root).etcd_dir, quota=0)
+def _measure(workspace: keeper_files.Workspace) -> Room:
+    return inspection.measure_room(DataRoot(workspace.data_root).etcd_dir, quota=0)
 
 
-def _release_wal(config: keeper_files.Config) -> None:
+def _release_wal(connection: keeper_files.Connection, workspace: keeper_files.Workspace) -> None:
     """Add raft entries until this member takes a raft snapshot."""
     until = time.monotonic() + _STEP_TIME
-    with Client([config.local], config.tls) as client:
-        while (room := _measure(config)).needs_raft_snapshot():
+    with Client([connection.local], connection.tls) as client:
+        while (room := _measure(workspace)).needs_raft_snapshot():
             urgent = room.needs_raft_snapshot(member_behind=True)
-            if time.monotonic() > until or (not urgent and _is_member_behind(client, config)):
+            if time.monotonic() > until or (not urgent and _is_member_behind(client, connection)):
                 return
             raft_entries.add_batch(client)
     log.info("Brought a raft snapshot forward, so that etcd deletes its old write-ahead log")
 
 
-def _is_member_behind(client: Client, config: keeper_files.Config) -> bool:
-    probes = client.statuses(config.endpoints or None, _STATUS_TIMEOUT)
+def _is_member_behind(client: Client, connection: keeper_files.Connection) -> bool:
+    probes = client.statuses(connection.endpoints or None, _STATUS_TIMEOUT)
     indexes = [probe.status.raft_index for probe in probes if probe.status]
     return len(indexes) < len(probes) or max(indexes) - min(indexes) > _MAX_LAG

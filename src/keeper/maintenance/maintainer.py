@@ -140,13 +140,13 @@ class Maintainer:
         """Take at most one step, and return the seconds until the next poll."""
         if service.blocks_clients():
             return _INTERVAL
-        config = inputs.config
+        connection = inputs.config.connection
         try:
             if self._first_poll:
                 self._first_poll = False
-                hidden_defrag.resume_hiding(config.local, config.tls)
-            with Client([config.local, *config.endpoints], config.tls) as client:
-                here = client.status(config.local)
+                hidden_defrag.resume_hiding(connection.local, connection.tls)
+            with Client([connection.local, *connection.endpoints], connection.tls) as client:
+                here = client.status(connection.local)
                 if self._serve_request(client, inputs, here):
                     return _ACTIVE_INTERVAL
                 soon = self._make_room(client, inputs, here)
@@ -167,7 +167,7 @@ class Maintainer:
             return False
         now = self._observe(client, inputs, here)
         outcome = hidden_defrag.serve_request(
-            client, inputs.config.local, now, inputs.mode.paused, self._trigger_hook
+            client, inputs.config.connection.local, now, inputs.mode.paused, self._trigger_hook
         )
         defrag_request.finish(client, here.member_id, *outcome)
         return True
@@ -175,7 +175,7 @@ class Maintainer:
     def _make_room(self, client: Client, inputs: Inputs, here: EndpointStatus) -> float:
         """Compact the history that has no room. Return the seconds until the next poll."""
         options = inputs.maintenance
-        data_dir = DataRoot(inputs.config.data_root).etcd_dir
+        data_dir = DataRoot(inputs.config.workspace.data_root).etcd_dir
         if here.errors or not policy.may_free_space(options, inputs.hold):
             self._in_burst = False
             return _INTERVAL
@@ -226,7 +226,7 @@ class Maintainer:
         decision = policy.decide(now)
         match decision.step:
             case Defragment():
-                self._defragment_if_still_due(client, inputs.config, now)
+                self._defragment_if_still_due(client, inputs.config.connection, now)
                 return _ACTIVE_INTERVAL
             case Compact() as step:
                 self._publish(decision, full=True, in_use=now.own.in_use)
@@ -241,7 +241,9 @@ class Maintainer:
                 )
                 self._publish(decision, full=False, in_use=now.own.in_use)
             case None if decision.state is MaintenanceState.FULL:
-                contents = self._scanner.latest(inputs.config, now.options, now.own.in_use)
+                contents = self._scanner.latest(
+                    inputs.config.connection, now.options, now.own.in_use
+                )
                 self._publish(decision, full=True, in_use=now.own.in_use, contents=contents)
             case None:
                 self._publish(decision, full=now.full, in_use=now.own.in_use)
@@ -289,9 +291,9 @@ class Maintainer:
             own=found.own,
             others=found.others,
             leader=found.leader,
-            units=inputs.config.units,
+            units=inputs.config.identity.units,
             now=time.time(),
-            free_disk=inputs.config.free_bytes or 0,
+            free_disk=inputs.config.workspace.free_bytes or 0,
             full=found.full,
             options=options,
             hold=inputs.hold,
@@ -372,7 +374,7 @@ class Maintainer:
         return False
 
     def _defragment_if_still_due(
-        self, client: Client, config: keeper_files.Config, before: Situation
+        self, client: Client, connection: keeper_files.Connection, before: Situation
     ) -> None:
         """Defragment this member, unless that is no longer due once it is ready to start.
 
@@ -393,12 +395,12 @@ class Maintainer:
                 inputs = keeper_files.INPUTS.at(self._paths.config).read()
                 if inputs.optional_config is None:
                     return
-                now = self._observe(client, inputs, client.status(config.local))
+                now = self._observe(client, inputs, client.status(connection.local))
                 # Do not wait again for the database size to settle. A busy cluster may have been
                 # compacted again meanwhile, but that does not harm the defragmentation.
                 decision = policy.decide(structs.replace(now, settled=True))
             if isinstance(decision.step, Defragment) and now.full == before.full:
-                self._defragment(client, config.local, now, decision.step)
+                self._defragment(client, connection.local, now, decision.step)
             elif decision.step is None:
                 self._publish(decision, full=now.full, in_use=now.own.in_use)
 
@@ -490,7 +492,9 @@ class ContentsScanner:
         self._in_use = 0
         self._contents = Contents()
 
-    def latest(self, config: keeper_files.Config, options: Options, in_use: int) -> Contents:
+    def latest(
+        self, connection: keeper_files.Connection, options: Options, in_use: int
+    ) -> Contents:
         """Return the result of the latest scan of the keys.
 
         Start a new scan if `in_use`, the bytes in use in the database, has changed by more than a
@@ -499,13 +503,13 @@ class ContentsScanner:
         outdated = self._task.error or 10 * abs(in_use - self._in_use) > in_use
         if outdated and not self._task.running:
             self._in_use = in_use
-            self._task.start(lambda: self._scan(config, options, in_use))
+            self._task.start(lambda: self._scan(connection, options, in_use))
             self._task.wait(_FIRST_WAIT)
         return self._contents
 
-    def _scan(self, config: keeper_files.Config, options: Options, in_use: int) -> None:
+    def _scan(self, connection: keeper_files.Connection, options: Options, in_use: int) -> None:
         try:
-            with Client([config.local], config.tls, _PAGE_TIMEOUT) as client:
+            with Client([connection.local], connection.tls, _PAGE_TIMEOUT) as client:
                 found, live = tally.find_largest(client, _TOP)
         except errors.CompactedError:  # the scanned revision was compacted: scan again next time
             self._in_use = 0

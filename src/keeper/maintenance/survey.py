@@ -117,11 +117,12 @@ def archived_revision(
     other units, the result is 0. `status` is the keeper's status file. The archiver's is next to
     it.
     """
-    if config.off or not config.archive_interval:
+    if config.off or not config.backups.archive_interval:
         return None
     archiver = archiver_status.FILE.beside(status).read()
     # If the archiver has skipped revisions, it asks for a backup, which contains the skipped
     # history. Until that backup is taken, the remote does not have every change.
-    backups = keeper_status.FILE.at(status).read()
-    gap = backups.has_hole or archiver.awaits_backup(backups.newest_revision, backups.newest_at)
+    keeper = keeper_status.FILE.at(status).read()
+    backups = keeper.backups
+    gap = keeper.has_hole or archiver.awaits_backup(backups.newest_revision, backups.newest_at)
     return archiver.stored if archiver.cluster_id == cluster_id and not gap else 0

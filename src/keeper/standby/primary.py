@@ -68,36 +68,45 @@ class PrimaryLink:
     def check(self, inputs: keeper_files.Inputs) -> None:
         """Read the remote if that is due. After a promotion, fence any data on this unit."""
         config = inputs.config
-        if not (config.export_fingerprint and config.remote):
+        if not (config.standby.export_fingerprint and config.storage.remote):
             return
-        record = inputs.role.export(config.folder)
+        record = inputs.role.export(config.storage.folder)
         due = time.monotonic() - self._read_at >= POLL_INTERVAL
-        if due and (remote := config.copy_root() if self._copy else config.root()):
+        if due and (remote := config.storage.copy_root() if self._copy else config.storage.root()):
             self._read_at = time.monotonic()
             with contextlib.suppress(RemoteError):  # The scheduler reports a remote that fails.
-                self._order = documents.find_order(remote, record, config.signing_keys())
-                if config.is_leader and not self._order:
+                self._order = documents.find_order(remote, record, config.storage.signing_keys())
+                if config.identity.is_leader and not self._order:
                     self._write_notices(remote, config, record)
         if self._order:  # `reinstate` may have run while the remote was being read.
-            self._fence(config, self._inputs.load().role.dismissed)
+            self._fence(config.lineage, config.workspace, self._inputs.load().role.dismissed)
 
     def _write_notices(
         self, remote: Remote, config: keeper_files.Config, record: RoleRecord
     ) -> None:
-        state = config.export_fingerprint, config.token, config.highest_revision
+        state = (
+            config.standby.export_fingerprint,
+            config.lineage.token,
+            config.lineage.highest_revision,
+        )
         for folder in reversed(record.folders):
-            moved_to = config.folder * (folder != config.folder)
+            moved_to = config.storage.folder * (folder != config.storage.folder)
             place = remote.settings.fingerprint + folder  # A new passphrase is a new place.
-            notice = Notice(*state, config.export_sequence, moved_to, record.dismissed)
+            notice = Notice(*state, config.standby.export_sequence, moved_to, record.dismissed)
             written, at = self._written.get(place, (None, 0.0))
             if written != notice or time.monotonic() > at:
-                target = Documents(remote, folder, config.signing_keys())
+                target = Documents(remote, folder, config.storage.signing_keys())
                 if not moved_to or target.read_notice():  # Another primary may use an old folder.
                     target.write_notice(notice)
                 self._written[place] = notice, time.monotonic() + _REWRITE_INTERVAL
 
-    def _fence(self, config: keeper_files.Config, dismissed: tuple[str, ...]) -> None:
-        root = DataRoot(config.data_root, owner=None)
+    def _fence(
+        self,
+        lineage: keeper_files.Lineage,
+        workspace: keeper_files.Workspace,
+        dismissed: tuple[str, ...],
+    ) -> None:
+        root = DataRoot(workspace.data_root, owner=None)
         stamp = root.stamp()
         fence = root.read_fence()
         # The other remote may hold another order, so replace a fence only once for each order.
@@ -106,7 +115,7 @@ class PrimaryLink:
             return
         log.warning("Stopping etcd, because of the promotion of the %s", self._order)
         try:
-            write_fence(root, self._order, config.generation)
+            write_fence(root, self._order, lineage.generation)
         finally:
             self._stop_etcd()
         self._obeyed = self._order
@@ -140,14 +149,14 @@ class UpdatePublisher:
         self._check_order(inputs)
         config = inputs.config
         try:
-            if not (data := config.read_secrets().standby_update):
+            if not (data := config.storage.read_secrets().standby_update):
                 return
-            remotes = (config.root(), config.copy_root())
-            keys = config.signing_keys()
+            remotes = (config.storage.root(), config.storage.copy_root())
+            keys = config.storage.signing_keys()
         except RemoteError:
             return
         forbidden = None
-        for folder in (remote.child(config.folder) for remote in remotes if remote):
+        for folder in (remote.child(config.storage.folder) for remote in remotes if remote):
             place = folder.settings.fingerprint
             sent, due = self._sent.get(place, (b"", 0.0))
             if sent == data and time.monotonic() < due:
@@ -173,8 +182,8 @@ class UpdatePublisher:
             return
         self._order_checked_at = time.monotonic()
         try:
-            if inputs.config.remote:
-                _renew(inputs.config.root(), record.primary, record.promotion.order)
+            if inputs.config.storage.remote:
+                _renew(inputs.config.storage.root(), record.primary, record.promotion.order)
         except (RemoteError, OSError, ValueError) as error:
             log.warning("Cannot renew the order that stops the former primary: %s", error)
 

@@ -32,11 +32,13 @@ _RETRY = (30.0, 3600.0)  # seconds before a failed download or proof is repeated
 _ERRORS = (RemoteError, errors.EtcdError, OSError)
 
 
-def _build_follower(config: keeper_files.Config) -> Follower | None:
+def _build_follower(
+    storage: keeper_files.Storage, workspace: keeper_files.Workspace
+) -> Follower | None:
     """Return a follower for the current configuration, or None if this is no standby."""
     with contextlib.suppress(RemoteError):
-        if primary := credentials.parse(config.read_secrets().primary):
-            return Follower(config.root(), primary, pathlib.Path(config.workdir))
+        if primary := credentials.parse(storage.read_secrets().primary):
+            return Follower(storage.root(), primary, pathlib.Path(workspace.workdir))
     return None
 
 
@@ -61,7 +63,7 @@ class StandbyTasks:
 
     def follow_archive(self, inputs: keeper_files.Inputs) -> float:
         """Download the newest changes, and return the seconds until the next call."""
-        if (follower := _build_follower(inputs.config)) is None:
+        if (follower := _build_follower(inputs.config.storage, inputs.config.workspace)) is None:
             return _IDLE
         began = time.monotonic()
         earlier = self._survey
@@ -102,7 +104,9 @@ class StandbyTasks:
         if primary.lacks_update(notice):
             shortfall = shortfall or credentials.MISSING_UPDATE
         config = inputs.config
-        rival = survey.describe_rival(inputs.role.promotion, config.application, config.model)
+        rival = survey.describe_rival(
+            inputs.role.promotion, config.identity.application, config.identity.model
+        )
         # Segments can arrive out of order, so one poll is not enough to report a gap.
         before = self._shortfall
         self._shortfall = shortfall
@@ -123,7 +127,7 @@ class StandbyTasks:
 
     def follow_backups(self, inputs: keeper_files.Inputs) -> float:
         """Fetch a newer backup and prove the newest state, if either is due."""
-        follower = _build_follower(inputs.config)
+        follower = _build_follower(inputs.config.storage, inputs.config.workspace)
         survey = self._survey
         if follower is None or survey is None or time.monotonic() < self._retry_at:
             return _IDLE

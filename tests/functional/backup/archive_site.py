@@ -73,7 +73,7 @@ class Site:
             FOLDER,
             None,
             folder / "work",
-            worker.cluster_from_config(self.config),
+            worker.cluster_from_config(self.config.connection),
             keys=self.keys,
         )
         self.peers = fake_unit.Peers(keys=self.keys)
@@ -98,7 +98,7 @@ class Site:
     def back_up(self, *, verified: bool = False) -> Manifest:
         manifest = create.create_backup(
             self.online,
-            worker.cluster_from_config(self.config),
+            worker.cluster_from_config(self.config.connection),
             self.catalog,
             self.folder / "backup",
             create.Origin("etcd/0", self.folder),

@@ -4,6 +4,7 @@ import time
 from typing import TYPE_CHECKING
 
 from backup import keeper_files, keeper_status
+from backup.keeper_status import Status
 from keeper import host
 from keeper.backups.scheduler import BackupScheduler
 from support import keeper_config, waiting
@@ -54,13 +55,13 @@ class Unit:
     def list_again(self) -> None:
         """Have the next step list the remote, as a change of the configuration does."""
         config = keeper_config.read(self.folder / "keeper.json").config
-        self.write(replace(config, is_leader=not config.is_leader))
+        self.write(replace(config, is_leader=not config.identity.is_leader))
 
-    def step(self) -> keeper_files.Status:
+    def step(self) -> Status:
         self.keeper.step()
         return keeper_status.FILE.at(self.folder / "status.json").read()
 
-    def until(self, what) -> keeper_files.Status:
+    def until(self, what) -> Status:
         deadline = time.monotonic() + waiting.TIMEOUT
         while not what(status := self.step()):
             assert time.monotonic() < deadline, status

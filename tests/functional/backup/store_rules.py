@@ -93,7 +93,7 @@ class NoClearText:
 
     def _start_archiver(self, call, archiver, config, *_) -> None:
         call()
-        settings = config.read_secrets().remote
+        settings = config.storage.read_secrets().remote
         if settings and not settings.key:
             self._clear_archivers.add(archiver)
 
@@ -125,7 +125,12 @@ class NoDeniedWrite(threading.local):
             before = keeper._folder and keeper._folder.assessment
             result = self._act(call, "" if not before or before.is_owner else before.denial)
             after = keeper._folder and keeper._folder.assessment
-            if after and after.denial and keeper._archiver.status and not keeper.status.error:
+            if (
+                after
+                and after.denial
+                and keeper._archiver.status
+                and not keeper.status.scheduler.error
+            ):
                 violations.append(f"the archiver runs although {after.denial}")
             return result
 

@@ -84,13 +84,13 @@ class Unit:
 
     def prune(self, listing: Listing, since: float) -> frozenset[str]:
         config = replace(self._config, archive_retention=since)
-        found = assess(Stored(config.folder, listing, has_keys=False), config.claimant)
+        found = assess(Stored(config.storage.folder, listing, has_keys=False), config.claimant)
         pruner = ArchivePruner(self.status.with_name("uploads"))
-        return pruner.prune(config, found, config.root()).bases
+        return pruner.prune(config.storage, found, config.storage.root()).bases
 
     def prove(self, manifest: Manifest) -> Manifest:
-        root = self._config.root()
-        catalog = self._config.catalog(root)
+        root = self._config.storage.root()
+        catalog = self._config.storage.catalog(root)
         proven = verifier.verify_backup(self._config, catalog, manifest)
         return verifier.verify_archive(self._config, root, catalog, catalog.read(), proven)
 

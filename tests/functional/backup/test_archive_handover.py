@@ -50,7 +50,7 @@ class Pair:
 
 
 def archives(unit: Unit) -> bool:
-    process = unit.keeper._archiver._process
+    process = unit.keeper._archive.archiver._process
     return process is not None and not process.has_exited
 
 
@@ -73,7 +73,7 @@ def pair(authority, local, tmp_path):
 def test_archiver_gives_way_to_its_successor_without_a_gap(pair, cause):
     if cause == "member stops":
         pair.member.stop()
-        assert pair.first.step().error
+        assert pair.first.step().scheduler.error
     pair.expire_lease()
     pair.write_and_await_archive()
     pair.second.until(lambda _: write(pair.leader) and archives(pair.second))
@@ -84,14 +84,14 @@ def test_archiver_gives_way_to_its_successor_without_a_gap(pair, cause):
         found = {r for each in segments for r in range(each.first, each.last + 1)}
         assert found == set(range(min(found), max(found) + 1))
         if cause == "scheduler is busy":
-            assert pair.first.step().role == "candidate"
+            assert pair.first.step().scheduler.role == "candidate"
             assert "exited" not in (pair.first.folder / "archive.json").read_text()
 
 
 def test_unit_that_cannot_reach_the_remote_displaces_no_archiver(pair):
     pair.second.write(replace(pair.second.config, secrets=str(pair.second.folder / "absent")))
     pair.expire_lease()
-    assert pair.second.step().error and not pair.second.keeper._election.elected_member()
+    assert pair.second.step().scheduler.error and not pair.second.keeper._election.elected_member()
     pair.write_and_await_archive()
 
 
@@ -99,5 +99,9 @@ def test_fallback_order_decides_during_an_alarm(pair):
     pair.expire_lease()
     with pair.leader.client() as client:
         client.arm(Alarm(client.leader(), "NOSPACE"))
-        assert not election.is_other_elected(client, pair.first.config)
-        assert election.is_other_elected(client, pair.second.config)
+        assert not election.is_other_elected(
+            client, pair.first.config.identity, pair.first.config.lineage
+        )
+        assert election.is_other_elected(
+            client, pair.second.config.identity, pair.second.config.lineage
+        )

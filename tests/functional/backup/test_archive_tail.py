@@ -66,7 +66,9 @@ def test_archiver_uploads_open_segment_when_stopped(site):
 
     site.archiving.close()
 
-    site.archiving.upload_leftovers(site.config)  # on a busy machine the upload may be late
+    site.archiving.upload_leftovers(
+        site.config.storage
+    )  # on a busy machine the upload may be late
     archive_site.wait_until(lambda: last_restorable(site) == last)
 
 
@@ -104,7 +106,7 @@ def test_last_writes_wait_in_outbox_while_remote_is_down(site, tmp_path):
     assert list(keeper_files.OUTBOX.glob("*/*.seg"))
     (tmp_path / "disk").unlink()
     (tmp_path / "away").rename(tmp_path / "disk")
-    site.archiving.upload_leftovers(site.config)
+    site.archiving.upload_leftovers(site.config.storage)
     archive_site.wait_until(lambda: not list(keeper_files.OUTBOX.glob("*/*.seg")))
     assert site.snapshot_of(RestoreSources(site.backups).select(revision=last).detail).exists()
 

@@ -64,37 +64,43 @@ def ids(remote: rclone.Remote) -> list[str]:
 
 
 def test_failures_of_secondary_remote_do_not_affect_backups(unit, etcd, s3, copy, odd, own):
-    status = unit.until(lambda s: s.copies == 1)
-    assert status.newest == status.verified_id and ids(copy) == [status.newest]
+    status = unit.until(lambda s: s.secondary.copies == 1)
+    assert status.backups.newest == status.verification.verified_id and ids(copy) == [
+        status.backups.newest
+    ]
     assert Catalog(copy, "here").read().manifests == Catalog(s3, "here").read().manifests
 
     odd.refusals = [store_proxy.Refusal("PUT", 507, "InsufficientStorage", "no space left")]
     second = take(unit, etcd, s3, "while the second remote is full")
-    failed = unit.until(lambda s: s.copy_error and s.verified_id == second)
-    assert (failed.error, failed.failures, failed.problem_message(time.time())) == ("", 0, "")
+    failed = unit.until(lambda s: s.secondary.copy_error and s.verification.verified_id == second)
+    assert (
+        failed.scheduler.error,
+        failed.scheduler.failures,
+        failed.problem_message(time.time()),
+    ) == ("", 0, "")
     assert "backups are not being copied" in failed.summary(time.time())
     assert own.recovery_points().listing.copy_state(second) == "no"
 
     odd.refusals = []
-    healthy = unit.until(lambda s: s.copies == 2)
-    assert healthy.copy_error == "" and healthy.uncopied == 0
+    healthy = unit.until(lambda s: s.secondary.copies == 2)
+    assert healthy.secondary.copy_error == "" and healthy.secondary.uncopied == 0
 
-    own.pin(status.newest, "before the upgrade", "etcd/0")
+    own.pin(status.backups.newest, "before the upgrade", "etcd/0")
     odd.refusals = [store_proxy.Refusal("DELETE", 403, "AccessDenied", "object lock")]
     config = replace(unit.config, retention="last=1", interval=3601.0)
     unit.write(config)
     third = take(unit, etcd, s3, "the only one that is to stay")
-    locked = unit.until(lambda s: s.copies == 3)
-    assert locked.copy_error == ""
+    locked = unit.until(lambda s: s.secondary.copies == 3)
+    assert locked.secondary.copy_error == ""
     listing = replace(own, claimant=config.claimant).recovery_points().listing
     assert {m.id: listing.copy_state(m.id) for m in listing.manifests} == {
         third: "yes",
         second: "locked",
-        status.newest: "yes",
+        status.backups.newest: "yes",
     }
     odd.refusals = []
-    unit.until(lambda s: s.copies == 2)
-    assert ids(copy) == [third, status.newest], (
+    unit.until(lambda s: s.secondary.copies == 2)
+    assert ids(copy) == [third, status.backups.newest], (
         "a pinned backup must be kept on the secondary remote too"
     )
 
@@ -102,7 +108,7 @@ def test_failures_of_secondary_remote_do_not_affect_backups(unit, etcd, s3, copy
 def test_backups_only_on_secondary_remote_are_found_by_id(
     unit, s3, copy, own, s3_server, bucket, tmp_path
 ):
-    made = unit.until(lambda s: s.copies == 1).newest
+    made = unit.until(lambda s: s.secondary.copies == 1).backups.newest
     first = s3.child("here/snapshots")
     for entry in first.list():
         first.delete(entry.name)
@@ -133,12 +139,12 @@ def test_archive_on_secondary_remote_is_used_when_primary_is_lost(
     unit, etcd, s3, own, s3_server, bucket
 ):
     unit.write(replace(unit.config, archive_interval=1.0))
-    unit.until(lambda s: s.copies == 1)
+    unit.until(lambda s: s.secondary.copies == 1)
     revision = write(etcd, "wanted")
     write(etcd, "a mistake")
     written = time.time()
-    status = unit.until(lambda s: s.changes_copied_at > written)
-    assert status.copy_error == ""
+    status = unit.until(lambda s: s.secondary.changes_copied_at > written)
+    assert status.secondary.copy_error == ""
     unit.keeper.close()
     silent = rclone.Remote(parts.s3_settings(bucket, closed_port(), s3_server.ca))
     folder = s3.child("here")

@@ -62,7 +62,7 @@ def test_one_keeper_takes_backups_under_nospace(full, local, tmp_path):
             leader = online.members().by_id(status.leader).name
             revision = online.revision()
         deadline = time.monotonic() + waiting.TIMEOUT
-        while not (taken := [unit.step() for unit in units])[0].newest:
+        while not (taken := [unit.step() for unit in units])[0].backups.newest:
             assert time.monotonic() < deadline, taken
             time.sleep(0.2)
         for _ in range(3):
@@ -70,15 +70,19 @@ def test_one_keeper_takes_backups_under_nospace(full, local, tmp_path):
         followers = sorted({"etcd-0", "etcd-1", "etcd-2"} - {leader})
         fields = {status.unit.replace("/", "-"): status for status in taken}
         first = fields[followers[0]]
-        assert first.newest_revision == revision and first.error == "" and first.count == 1
+        assert (
+            first.backups.newest_revision == revision
+            and first.scheduler.error == ""
+            and first.folder.count == 1
+        )
         assert "an alarm blocks writes" in first.summary(time.time())
         with full[0].client() as online:
             online.delete("/fill/0")
         again = keeper_unit.Unit(full[int(followers[1][-1])], tmp_path, 9, verify_every=0)
         again.write(replace(again.config, member=followers[1], interval=1.0, unit="etcd/9"))
         units.append(again)
-        second = again.until(lambda s: s.count == 2)
-        assert second.newest_revision > revision, (
+        second = again.until(lambda s: s.folder.count == 2)
+        assert second.backups.newest_revision > revision, (
             "the second unit must take the backups that the first unit misses"
         )
     finally:

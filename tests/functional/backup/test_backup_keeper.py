@@ -42,12 +42,19 @@ def unit(etcd, remote, tmp_path, monkeypatch):
 
 
 def test_backups_are_taken_and_verified(unit, etcd, remote, monkeypatch):
-    status = unit.until(lambda s: s.newest)
-    assert status.role == "holder" and status.error == "" and status.count == 1
+    status = unit.until(lambda s: s.backups.newest)
+    assert (
+        status.scheduler.role == "holder"
+        and status.scheduler.error == ""
+        and status.folder.count == 1
+    )
     monkeypatch.setattr(schedule, "_RETRY", (0.1, 0.1))
     unit.write(replace(unit.config, interval=3600.0))
-    verified = unit.until(lambda s: s.verified_id)
-    assert verified.verified_id == status.newest and verified.verification_error == ""
+    verified = unit.until(lambda s: s.verification.verified_id)
+    assert (
+        verified.verification.verified_id == status.backups.newest
+        and verified.verification.verification_error == ""
+    )
     (manifest,) = Catalog(remote, "here").read().manifests
     assert manifest.verified_at and manifest.hash and manifest.keys
     assert manifest.taken_by == "etcd/0"
@@ -58,57 +65,62 @@ def test_backups_are_taken_and_verified(unit, etcd, remote, monkeypatch):
 def test_election_key_written_by_another_client_is_taken_over(unit, etcd):
     with etcd.client() as client:
         client.put(election.KEY, "ghost")
-    status = unit.until(lambda s: s.newest)
-    assert status.role == "holder"
+    status = unit.until(lambda s: s.backups.newest)
+    assert status.scheduler.role == "holder"
     assert "client wrote 'ghost' to the key" in status.summary(time.time())
 
 
 def test_backup_is_skipped_when_data_is_unchanged(unit, etcd):
-    first = unit.until(lambda s: s.newest)
-    skipped = unit.until(lambda s: s.unchanged_at)
-    assert skipped.newest == first.newest
+    first = unit.until(lambda s: s.backups.newest)
+    skipped = unit.until(lambda s: s.backups.unchanged_at)
+    assert skipped.backups.newest == first.backups.newest
     assert skipped.problem_message(time.time()) == ""
     write(etcd, "new")
-    assert unit.until(lambda s: s.newest != first.newest).count == 2
+    assert unit.until(lambda s: s.backups.newest != first.backups.newest).folder.count == 2
 
 
 def test_other_units_know_of_skipped_backup(unit, etcd, tmp_path):
-    first = unit.until(lambda s: s.newest)
+    first = unit.until(lambda s: s.backups.newest)
     other = Unit(etcd, tmp_path, 1)
     try:
         with unit.keeper._election.keep_alive():
-            skipped = other.until(lambda s: s.unchanged_at)
-        assert skipped.role == "candidate" and skipped.newest == first.newest
+            skipped = other.until(lambda s: s.backups.unchanged_at)
+        assert (
+            skipped.scheduler.role == "candidate"
+            and skipped.backups.newest == first.backups.newest
+        )
         assert skipped.problem_message(time.time()) == ""
         write(etcd, "new")
         begun = time.time()
         time.sleep(1.2)
-        assert other.step().unchanged_at < begun
+        assert other.step().backups.unchanged_at < begun
     finally:
         other.keeper.close()
 
 
 def test_backup_age_falls_back_to_previous_backup_after_delete(unit, etcd, remote):
-    first = unit.until(lambda s: s.newest)
+    first = unit.until(lambda s: s.backups.newest)
     write(etcd, "new")
-    second = unit.until(lambda s: s.newest != first.newest)
-    unit.until(lambda s: s.unchanged_at)
+    second = unit.until(lambda s: s.backups.newest != first.backups.newest)
+    unit.until(lambda s: s.backups.unchanged_at)
     unit.write(replace(unit.config, interval=60.0))
     catalog = Catalog(remote, "here")
-    catalog.delete(catalog.manifest(second.newest))
-    left = unit.until(lambda s: s.newest == first.newest)
-    assert left.covered_at(time.time()) == first.newest_at
+    catalog.delete(catalog.manifest(second.backups.newest))
+    left = unit.until(lambda s: s.backups.newest == first.backups.newest)
+    assert left.backups.covered_at(time.time()) == first.backups.newest_at
 
 
 def test_reconnect_creates_no_revision(unit, etcd, monkeypatch):
     monkeypatch.setattr(election, "_RECONNECT", 0.0)
-    before = unit.until(lambda s: s.newest)
-    assert before.role == "holder"
+    before = unit.until(lambda s: s.backups.newest)
+    assert before.scheduler.role == "holder"
     for _ in range(5):
-        assert unit.step().role == "holder"
+        assert unit.step().scheduler.role == "holder"
     unit.write(replace(unit.config, retention="last=9"))
     after = unit.step()
-    assert after.role == "holder" and after.revision == before.revision
+    assert (
+        after.scheduler.role == "holder" and after.scheduler.revision == before.scheduler.revision
+    )
 
 
 def test_retention_deletes_old_backups(unit, etcd, remote):
@@ -116,7 +128,9 @@ def test_retention_deletes_old_backups(unit, etcd, remote):
     seen: set[str] = set()
     for number in range(4):
         write(etcd, str(number))
-        seen.add(unit.until(lambda s: s.newest and s.newest not in seen).newest)
+        seen.add(
+            unit.until(lambda s: s.backups.newest and s.backups.newest not in seen).backups.newest
+        )
     listing = Catalog(remote, "here").read()
     assert len(listing.manifests) == 2 and listing.problems == ()
     assert listing.manifests[0].id == max(seen)
@@ -124,21 +138,30 @@ def test_retention_deletes_old_backups(unit, etcd, remote):
 
 def test_backup_to_broken_remote_is_retried_and_triggers_hook(unit, etcd, tmp_path, monkeypatch):
     monkeypatch.setattr(schedule, "_RETRY", (0.2, 0.2))
-    first = unit.until(lambda s: s.newest)
+    first = unit.until(lambda s: s.backups.newest)
     assert first.problem_message(time.time()) == "" and unit.triggered == 0
     (tmp_path / "disk").rename(tmp_path / "away")
     (tmp_path / "disk").write_text("in the way")
     write(etcd, "while broken")
-    failed = unit.until(lambda s: s.failures >= 3 and s.vanished)
-    assert failed.error and "Backups are failing" in failed.problem_message(time.time())
+    failed = unit.until(lambda s: s.scheduler.failures >= 3 and s.losses.vanished)
+    assert failed.scheduler.error and "Backups are failing" in failed.problem_message(time.time())
     hooks = unit.triggered
     assert hooks in (1, 2), "the failure and the loss may be noticed together"
-    unit.until(lambda s: s.failures > failed.failures)
+    unit.until(lambda s: s.scheduler.failures > failed.scheduler.failures)
     assert unit.triggered == hooks
     (tmp_path / "disk").unlink()
     (tmp_path / "away").rename(tmp_path / "disk")
-    healthy = unit.until(lambda s: not (s.failures or s.vanished) and s.newest != first.newest)
-    assert healthy.error == "" and healthy.verification_error == "" and unit.triggered > hooks
+    healthy = unit.until(
+        lambda s: (
+            not (s.scheduler.failures or s.losses.vanished)
+            and s.backups.newest != first.backups.newest
+        )
+    )
+    assert (
+        healthy.scheduler.error == ""
+        and healthy.verification.verification_error == ""
+        and unit.triggered > hooks
+    )
 
 
 def test_failed_verification_is_reported(unit, monkeypatch):
@@ -146,11 +169,12 @@ def test_failed_verification_is_reported(unit, monkeypatch):
         raise VerificationError("the data differs")
 
     monkeypatch.setattr(worker, "verify_backup", fail)
-    unit.until(lambda s: s.newest)
+    unit.until(lambda s: s.backups.newest)
     unit.write(replace(unit.config, interval=3600.0))
-    status = unit.until(lambda s: s.verification_error)
+    status = unit.until(lambda s: s.verification.verification_error)
     assert (
-        "failed verification" in status.problem_message(time.time()) and status.verified_id == ""
+        "failed verification" in status.problem_message(time.time())
+        and status.verification.verified_id == ""
     )
 
 
@@ -165,13 +189,18 @@ def test_stuck_verification_does_not_delay_backups(unit, etcd, monkeypatch):
         return child
 
     monkeypatch.setattr(processes, "start", start_stopped)
-    first = unit.until(lambda s: s.newest and children).newest
+    first = unit.until(lambda s: s.backups.newest and children).backups.newest
     for count in (2, 3):
         write(etcd, str(count))
-        status = unit.until(lambda s, count=count: s.count == count)
+        status = unit.until(lambda s, count=count: s.folder.count == count)
     assert (
-        status.newest != first
-        and (status.verified_id, status.error, status.inconclusive_error) == ("",) * 3
+        status.backups.newest != first
+        and (
+            status.verification.verified_id,
+            status.scheduler.error,
+            status.verification.inconclusive_error,
+        )
+        == ("",) * 3
     )
     unit.keeper.close()
     assert [child.returncode for child in children] == [-signal.SIGKILL]
@@ -183,16 +212,18 @@ def test_full_disk_during_verification_does_not_mark_backup_as_bad(unit, monkeyp
         raise InconclusiveError("the disk is full")
 
     monkeypatch.setattr(worker, "verify_backup", fail)
-    unit.until(lambda s: s.newest)
+    unit.until(lambda s: s.backups.newest)
     unit.write(replace(unit.config, interval=3600.0))
-    status = unit.until(lambda s: s.inconclusive_error)
-    assert status.verification_error == "" and status.problem_message(time.time()) == ""
+    status = unit.until(lambda s: s.verification.inconclusive_error)
+    assert (
+        status.verification.verification_error == "" and status.problem_message(time.time()) == ""
+    )
     assert "verification could not finish: the disk is full" in status.summary(time.time())
 
 
 def test_backup_dated_in_the_future_is_reported(unit, etcd, remote):
     unit.write(replace(unit.config, verify_every=0))  # That rewrites the manifest.
-    first = unit.until(lambda s: s.newest)
+    first = unit.until(lambda s: s.backups.newest)
     backups = Catalog(remote, "here")
     (manifest,) = backups.read().manifests
     late = time.time() + 30 * 86400
@@ -200,34 +231,37 @@ def test_backup_dated_in_the_future_is_reported(unit, etcd, remote):
     backups.write_manifest(ahead)
     unit.list_again()
     write(etcd, "after the wrong clock")
-    status = unit.until(lambda s: s.newest != first.newest)
-    assert abs(status.newest_at - time.time()) < 60 and status.problem_message(time.time()) == ""
-    assert any("the clock of etcd/7 was wrong" in problem for problem in status.problems)
-    skipped = unit.until(lambda s: s.unchanged_at)
-    assert skipped.newest == status.newest
+    status = unit.until(lambda s: s.backups.newest != first.backups.newest)
+    assert (
+        abs(status.backups.newest_at - time.time()) < 60
+        and status.problem_message(time.time()) == ""
+    )
+    assert any("the clock of etcd/7 was wrong" in problem for problem in status.folder.problems)
+    skipped = unit.until(lambda s: s.backups.unchanged_at)
+    assert skipped.backups.newest == status.backups.newest
 
 
 def test_age_of_backup_dated_in_the_future_is_its_real_age(unit, remote):
     unit.write(replace(unit.config, verify_every=0))
-    unit.until(lambda s: s.newest)
+    unit.until(lambda s: s.backups.newest)
     backups = Catalog(remote, "here")
     (manifest,) = backups.read().manifests
     backups.write_manifest(replace(manifest, taken_at=time.time() + 30 * 86400))
     unit.list_again()
     begun = time.time()
-    status = unit.until(lambda s: s.unchanged_at > begun + 2)
-    assert status.count == 1 and abs(status.newest_at - begun) < 60
+    status = unit.until(lambda s: s.backups.unchanged_at > begun + 2)
+    assert status.folder.count == 1 and abs(status.backups.newest_at - begun) < 60
 
 
 def test_setting_the_clock_back_resets_timers(unit, etcd, monkeypatch):
     real, ahead = time.time, 5 * 86400.0
     monkeypatch.setattr(time, "time", lambda: real() + ahead)
-    first = unit.until(lambda s: s.newest)
-    unit.until(lambda s: s.unchanged_at)
+    first = unit.until(lambda s: s.backups.newest)
+    unit.until(lambda s: s.backups.unchanged_at)
     ahead = 0.0
     write(etcd, "after the clock was set")
-    second = unit.until(lambda s: s.newest != first.newest)
-    assert abs(second.newest_at - real()) < 60
+    second = unit.until(lambda s: s.backups.newest != first.backups.newest)
+    assert abs(second.backups.newest_at - real()) < 60
 
 
 def test_keeper_does_not_write_to_folder_of_another_cluster(unit, etcd, remote):
@@ -237,17 +271,17 @@ def test_keeper_does_not_write_to_folder_of_another_cluster(unit, etcd, remote):
     mine = {"application": "etcd", "model": "prod", "model_uuid": "0123"}
     config = replace(unit.config, **mine)
     unit.write(config)
-    status = unit.until(lambda s: s.write_denial)
+    status = unit.until(lambda s: s.folder.write_denial)
     write(etcd, "never stored there")
     for _ in range(3):
-        assert unit.step().newest == ""
+        assert unit.step().backups.newest == ""
     assert "belongs to application etcd of model stage" in status.problem_message(time.time())
     assert "create-backup take-over=true" in status.problem_message(time.time())
     assert backups.read() == Listing((), owner=theirs, has_owner_file=True, store_time=ANY)
     backups.write_owner(config.claimant.to_owner(0))  # `take-over` makes the same change
     unit.list_again()
-    taken = unit.until(lambda s: s.newest)
-    assert taken.write_denial == ""
+    taken = unit.until(lambda s: s.backups.newest)
+    assert taken.folder.write_denial == ""
     with etcd.client() as online:
         cluster_id = online.members().cluster_id
     assert backups.read().owner == config.claimant.to_owner(cluster_id)
@@ -258,22 +292,24 @@ def test_verification_keeps_signatures_and_signs_no_unsigned_manifest(unit, remo
     keys = Keys().rotated(time.time())
     keeper_config.write_secrets(unit.folder.parent, keys=keys)
     unit.write(replace(unit.config, keys=keys.fingerprint, interval=3600.0))
-    status = unit.until(lambda s: s.verified_id)
-    assert status.unsigned == 0
+    status = unit.until(lambda s: s.verification.verified_id)
+    assert status.folder.unsigned == 0
     before = Catalog(remote, "here").read().manifests[0]
     # Unsigned, as an earlier charm revision wrote it.
     Catalog(remote, "here").write_manifest(before)
     unit.list_again()
-    assert unit.until(lambda s: s.unsigned).verified_id == ""
+    assert unit.until(lambda s: s.folder.unsigned).verification.verified_id == ""
     unit.change(interval=1.0)
-    unit.until(lambda s: s.newest != before.id)
+    unit.until(lambda s: s.backups.newest != before.id)
     unit.change(interval=3600.0)
-    status = unit.until(lambda s: s.verified_id)
-    assert status.unsigned == 1 and status.verified_id != before.id, (
+    status = unit.until(lambda s: s.verification.verified_id)
+    assert status.folder.unsigned == 1 and status.verification.verified_id != before.id, (
         "verification must not sign an unsigned manifest"
     )
     listing = Catalog(remote, "here", keys=keys).read()
-    assert listing.protected_backup is not None and listing.authentic == {status.verified_id}
+    assert listing.protected_backup is not None and listing.authentic == {
+        status.verification.verified_id
+    }
     other = Catalog(remote, "here", keys=Keys().rotated(time.time())).read()
     assert not other.signed and other.manifests == listing.manifests
 
@@ -295,9 +331,9 @@ def test_refused_deletes_are_reported(unit, etcd, monkeypatch, kind, message):
     for number in range(3):
         write(etcd, str(number))
         count = number + 1
-        status = unit.until(lambda s, count=count: s.count == count)
-    status = unit.until(lambda s: s.overdue)
-    assert status.error == "" and status.failures == 0
+        status = unit.until(lambda s, count=count: s.folder.count == count)
+    status = unit.until(lambda s: s.pruning.overdue)
+    assert status.scheduler.error == "" and status.scheduler.failures == 0
     assert status.problem_message(time.time()) == message
     assert "older than backup-retention" in status.summary(time.time())
 
@@ -307,42 +343,46 @@ def test_backups_continue_after_old_objects_expire(unit, etcd, tmp_path, request
     remote = request.getfixturevalue(store)
     keeper_config.write_secrets(tmp_path, remote=remote.settings)
     unit.write(replace(unit.config, application="etcd", verify_every=0))
-    unit.until(lambda s: s.newest)
+    unit.until(lambda s: s.backups.newest)
     write(etcd)
-    before = unit.until(lambda s: s.count == 2 and s.unchanged_at)
+    before = unit.until(lambda s: s.folder.count == 2 and s.backups.unchanged_at)
     catalog = Catalog(remote, "here")
     for manifest in catalog.read().manifests[-expired:]:
         catalog.delete(manifest)
     assert remote.delete(f"here/snapshots/{owner.FILE}")
     write(etcd)
-    status = unit.until(lambda s: s.newest != before.newest)
-    assert status.newest and not status.problem_message(time.time()) and catalog.read_owner()
+    status = unit.until(lambda s: s.backups.newest != before.backups.newest)
+    assert (
+        status.backups.newest and not status.problem_message(time.time()) and catalog.read_owner()
+    )
 
 
 def test_backups_are_off_without_remote_or_interval(unit):
-    unit.until(lambda s: s.newest)
+    unit.until(lambda s: s.backups.newest)
     unit.write(replace(unit.config, interval=0.0))
-    assert unit.step().role == "off"
+    assert unit.step().scheduler.role == "off"
     assert unit.step().problem_message(time.time() + 1e6) == ""
     (unit.folder / "keeper.json").unlink()
-    assert unit.step().role == "off"
+    assert unit.step().scheduler.role == "off"
 
 
 @pytest.mark.parametrize("text", ["", "{", "[]", "{}", '{"endpoints": 5}'])
 def test_malformed_config_is_reported(unit, text):
     (unit.folder / "keeper.json").write_text(text)
     status = unit.step()
-    assert status.role == "blind" and status.error
+    assert status.scheduler.role == "blind" and status.scheduler.error
 
 
 def test_backups_pause_while_client_access_is_blocked(unit):
     unit.closed = True
     status = unit.step()
-    assert (status.role, status.failures, unit.triggered) == ("blind", 0, 0)
-    assert "backups are paused" in status.error and not status.problem_message(time.time())
+    assert (status.scheduler.role, status.scheduler.failures, unit.triggered) == ("blind", 0, 0)
+    assert "backups are paused" in status.scheduler.error and not status.problem_message(
+        time.time()
+    )
     unit.closed = False
     status = unit.step()
-    assert (status.role, status.error) == ("holder", "")
+    assert (status.scheduler.role, status.scheduler.error) == ("holder", "")
 
 
 def test_unreachable_etcd_is_reported(unit):
@@ -353,7 +393,7 @@ def test_unreachable_etcd_is_reported(unit):
     )
     unit.write(config)
     status = unit.step()
-    assert status.role == "blind" and status.error
+    assert status.scheduler.role == "blind" and status.scheduler.error
 
 
 def test_follower_is_elected_for_backups_and_can_be_replaced(three, remote, tmp_path, monkeypatch):
@@ -365,21 +405,21 @@ def test_follower_is_elected_for_backups_and_can_be_replaced(three, remote, tmp_
             status = client.status(three[0].endpoint)
             leader = client.members().by_id(status.leader).name
         first = [unit.step() for unit in units]
-        holders = [s.unit for s in first if s.role == "holder"]
+        holders = [s.unit for s in first if s.scheduler.role == "holder"]
         assert len(holders) == 1
         assert holders[0].replace("/", "-") != leader
-        blind = next(u for u in units if u.keeper.status.role == "candidate")
-        blind.keeper.status = replace(blind.keeper.status, error="x", failures=1)
+        blind = next(u for u in units if u.keeper.status.scheduler.role == "candidate")
+        blind.keeper._publisher.update("scheduler", error="x", failures=1)
         deadline = time.monotonic() + waiting.TIMEOUT
         while True:
             again = [unit.step() for unit in units]
-            if len({s.elected_member for s in again}) == 1 and not any(
-                s.error or s.failures for s in again
+            if len({s.scheduler.elected_member for s in again}) == 1 and not any(
+                s.scheduler.error or s.scheduler.failures for s in again
             ):
                 break
             assert time.monotonic() < deadline, again
-        holders = [s.unit for s in again if s.role == "holder"]
-        dead = next(unit for unit in units if unit.config.unit == holders[0])
+        holders = [s.unit for s in again if s.scheduler.role == "holder"]
+        dead = next(unit for unit in units if unit.config.identity.unit == holders[0])
         living = [unit for unit in units if unit is not dead]
         write(three[0], "after the holder died")
         with three[0].client() as client:
@@ -387,8 +427,14 @@ def test_follower_is_elected_for_backups_and_can_be_replaced(three, remote, tmp_
         deadline = time.monotonic() + waiting.TIMEOUT
         while True:
             statuses = [unit.step() for unit in living]
-            taken = [s for s in statuses if s.role == "holder" and s.newest_revision]
-            if taken and taken[0].newest_revision >= taken[0].revision - 3 and taken[0].count > 1:
+            taken = [
+                s for s in statuses if s.scheduler.role == "holder" and s.backups.newest_revision
+            ]
+            if (
+                taken
+                and taken[0].backups.newest_revision >= taken[0].scheduler.revision - 3
+                and taken[0].folder.count > 1
+            ):
                 break
             assert time.monotonic() < deadline, statuses
             time.sleep(0.2)

@@ -15,6 +15,7 @@ import pytest
 from backup import create, keeper_files, worker
 from backup.catalog import listing as backup_listing
 from backup.catalog.repository import Catalog
+from backup.keeper_status import Status
 from backup.remote import rclone
 from keeper import host
 from keeper.backups import policy
@@ -44,7 +45,7 @@ while True:
 
 
 def stored(settings: keeper_files.Config) -> Catalog:
-    return Catalog(settings.root(), settings.folder)
+    return Catalog(settings.storage.root(), settings.storage.folder)
 
 
 def config(etcd, folder: pathlib.Path, **changes) -> keeper_files.Config:
@@ -113,7 +114,7 @@ def test_killed_keeper_leaves_nothing_behind(request, etcd, tmp_path, monkeypatc
         for number in range(8):
             client.put(f"/large/{number}", os.urandom(1 << 20))
         if moment == "deletefile":
-            cluster = worker.cluster_from_config(settings)
+            cluster = worker.cluster_from_config(settings.connection)
             origin = create.Origin("etcd/0", tmp_path)
             with cluster.client() as member:
                 create.create_backup(member, cluster, stored(settings), tmp_path, origin)
@@ -145,7 +146,7 @@ def test_killed_keeper_leaves_nothing_behind(request, etcd, tmp_path, monkeypatc
     keeper = BackupScheduler(lambda: None, *(tmp_path / name for name in names), own)
     before = {manifest.id for manifest in stored(settings).read().manifests}
 
-    def until(done: Callable[[keeper_files.Status], object]) -> None:
+    def until(done: Callable[[Status], object]) -> None:
         deadline = time.monotonic() + waiting.TIMEOUT
         while not done(keeper.status):
             keeper.step()
@@ -153,11 +154,11 @@ def test_killed_keeper_leaves_nothing_behind(request, etcd, tmp_path, monkeypatc
             time.sleep(0.1)
 
     try:
-        until(lambda s: s.newest and s.newest not in before)
+        until(lambda s: s.backups.newest and s.backups.newest not in before)
         # On a busy machine, a backup that is due at every poll would never be verified.
         rare = replace(settings, interval=3600.0)
         keeper_config.write(tmp_path / "keeper.json", rare)
-        until(lambda s: s.verified_id and not s.problems)
+        until(lambda s: s.verification.verified_id and not s.folder.problems)
     finally:
         keeper.close()
     listing = stored(settings).read()

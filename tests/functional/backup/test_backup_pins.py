@@ -25,9 +25,9 @@ def unit(etcd, s3, tmp_path, monkeypatch):
 
 
 def take(unit: Unit, etcd, text: str) -> str:
-    before = unit.keeper.status.newest
+    before = unit.keeper.status.backups.newest
     write(etcd, text)
-    return unit.until(lambda s: s.newest != before).newest
+    return unit.until(lambda s: s.backups.newest != before).backups.newest
 
 
 def test_pinned_backup_stays_until_unpinned(unit, etcd, s3, tmp_path):
@@ -36,7 +36,7 @@ def test_pinned_backup_stays_until_unpinned(unit, etcd, s3, tmp_path):
     first = take(unit, etcd, "first")
     _, pin = own.pin(first, "before the upgrade", "etcd/0")
     second, third = take(unit, etcd, "second"), take(unit, etcd, "third")
-    unit.until(lambda s: s.count == 2)
+    unit.until(lambda s: s.folder.count == 2)
     listing = backups.read()
     assert [m.id for m in listing.manifests] == [third, first] and second != first
     assert listing.pins == {first: pin}
@@ -48,7 +48,7 @@ def test_pinned_backup_stays_until_unpinned(unit, etcd, s3, tmp_path):
         backups.delete(unlisted)  # simulate a keeper whose listing is older than the pin
     assert own.unpin(first) == first
     take(unit, etcd, "fourth")
-    assert unit.until(lambda s: s.count == 1)
+    assert unit.until(lambda s: s.folder.count == 1)
     assert first not in {m.id for m in backups.read().manifests}
 
 

@@ -101,7 +101,7 @@ def test_keeper_endpoints_are_updated_even_if_new_remote_fails(unit, works, fail
     assert problem is not None and not problem.waiting
     assert problem.message.endswith("Backups still go to the previous remote")
     assert unit.remote == unit.chosen == works.settings
-    assert unit.config.endpoints == unit.endpoints
+    assert unit.config.connection.endpoints == unit.endpoints
 
 
 def test_commands_use_a_new_remote_that_has_backups_but_takes_no_upload(
@@ -135,7 +135,7 @@ def test_status_admits_that_the_previous_remote_fails_too(unit, works, fails, mo
 def test_failing_first_remote_is_not_used(unit, fails):
     problem = unit.configure(fails)
     assert problem is not None and problem.message.startswith("Backups are not running: ")
-    assert unit.remote is None and unit.config.endpoints == unit.endpoints
+    assert unit.remote is None and unit.config.connection.endpoints == unit.endpoints
 
 
 def test_current_remote_is_kept_after_a_failed_check(unit, fails):
@@ -148,7 +148,7 @@ def test_current_remote_is_kept_after_a_failed_check(unit, fails):
 def test_unit_waits_for_missing_credentials(unit):
     problem = unit.configure(WAITING)
     assert problem == BackupProblem(WAITING.message, waiting=True)
-    assert unit.remote is None and unit.config.endpoints == unit.endpoints
+    assert unit.remote is None and unit.config.connection.endpoints == unit.endpoints
 
 
 def test_backups_continue_when_secret_is_unreadable(unit, works):

@@ -42,12 +42,12 @@ def test_writes_during_the_first_backup_are_archived(
     unit = keeper_unit.Unit(member, tmp_path, interval=3600.0, archive_interval=1.0)
     with contextlib.closing(unit.keeper):
         if replaces_a_cluster:
-            unit.until(lambda status: status.newest)
+            unit.until(lambda status: status.backups.newest)
             member = start_cluster("second")
             unit.change(
                 local=member.endpoint, endpoints=(member.endpoint,), generation=2, token="2"
             )
-        data_dir = unit.config.data_root / "current" / "etcd"
+        data_dir = unit.config.workspace.data_root / "current" / "etcd"
         data_dir.parent.mkdir(exist_ok=True)
         data_dir.symlink_to(member.config.data_dir)
         publish, written = Catalog.publish, []

@@ -64,12 +64,12 @@ def back_up(unit, member, count=1) -> list[str]:
     """Have the keeper take backups and prune, and return the IDs of the backups that are left."""
     for _ in range(count):
         revision = write(member)
-        unit.until(lambda status, revision=revision: status.newest_revision >= revision)
+        unit.until(lambda status, revision=revision: status.backups.newest_revision >= revision)
     return [each.id for each in read(unit).manifests]
 
 
 def read(unit):
-    return unit.config.catalog(unit.config.root()).read()
+    return unit.config.storage.catalog(unit.config.storage.root()).read()
 
 
 def test_heir_keeps_the_inherited_retention_until_it_is_changed(
@@ -95,7 +95,7 @@ def test_restore_expires_no_backup_of_the_replaced_cluster(etcd, deploy, restore
     (good,) = back_up(before, etcd)
     before.keeper.close()
     member = restore(read(before).manifests[0])
-    after = deploy(member, 1, keys, retention=before.config.retention, generation=2)
+    after = deploy(member, 1, keys, retention=before.config.backups.retention, generation=2)
 
     assert back_up(after, member, 2)[1:] == [good]
 
@@ -103,8 +103,11 @@ def test_restore_expires_no_backup_of_the_replaced_cluster(etcd, deploy, restore
 def test_backup_on_demand_outlasts_the_schedule(etcd, deploy, local, tmp_path):
     unit = deploy(etcd, 0, Keys().rotated(1.0), retention="last=1")
     config = unit.config
-    origin, cluster = create.Origin("etcd/0", tmp_path), worker.cluster_from_config(config)
-    own = {"keys": config.signing_keys(), "claimant": config.claimant}
+    origin, cluster = (
+        create.Origin("etcd/0", tmp_path),
+        worker.cluster_from_config(config.connection),
+    )
+    own = {"keys": config.storage.signing_keys(), "claimant": config.claimant}
     taken = Operations(local, "here", origin, tmp_path / "own", cluster, **own).create(print)
 
     assert back_up(unit, etcd, 2)[1:] == [taken.id]

@@ -24,7 +24,9 @@ def sites(tmp_path, authority, local):
 
 
 def is_reverted(site, tips) -> bool:
-    return reverted.is_reverted(site.online, worker.cluster_from_config(site.config), tips)
+    return reverted.is_reverted(
+        site.online, worker.cluster_from_config(site.config.connection), tips
+    )
 
 
 @pytest.mark.parametrize("last", ["put", "leased put", "deletion"])

@@ -61,7 +61,7 @@ class Unit:
 
     @property
     def error(self) -> str:
-        return self.task.status.error if self.task.status else ""
+        return self.task.status.local_error if self.task.status else ""
 
     def free(self) -> int:
         return self.room - sum(each.manifest.stored_size for each in self.store.read())

@@ -111,17 +111,21 @@ def test_keeper_encrypts_both_remotes_and_expires_clear_text(
     configure(remotes)
     unit = Unit(etcd, tmp_path, interval=3600.0, copy="copy", **OWNER)
     try:
-        assert unit.until(lambda status: status.copies == 1).clear_text == 0
+        assert unit.until(lambda status: status.secondary.copies == 1).folder.clear_text == 0
         configure(remotes := {k: parts.with_passphrase(v, NEW) for k, v in remotes.items()})
         unit.change(remote="encrypted", copy="encrypted")
-        unit.until(lambda status: status.clear_text == 1)
+        unit.until(lambda status: status.folder.clear_text == 1)
         write(etcd, "after the passphrase was set")
         with etcd.client() as client:
             made = host.EtcdAccess(unit.folder / "lock").back_up(
                 unit.config, client, remotes["remote"]
             )
         unit.change(retention="last=1", interval=1.0)
-        unit.until(lambda status: status.verified_id == made.id and not status.clear_text)
+        unit.until(
+            lambda status: (
+                status.verification.verified_id == made.id and not status.folder.clear_text
+            )
+        )
         unit.until(lambda _: all(path.suffix == ".bin" for path in stored()))
     finally:
         unit.keeper.close()
@@ -134,7 +138,7 @@ def test_keeper_encrypts_both_remotes_and_expires_clear_text(
 def test_running_cluster_keeps_the_passphrases_that_its_backups_need(
     etcd, s3, stored, tmp_path, monkeypatch
 ):
-    monkeypatch.setattr(manager.Backups, "_keeper_config", lambda _: keeper_config.build())
+    monkeypatch.setattr(manager.Backups, "_keeper_config", lambda *_: keeper_config.build())
     given = []
     monkeypatch.setattr(systemd_unit, "ensure", lambda *arguments: given.append(arguments))
 

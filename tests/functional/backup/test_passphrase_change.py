@@ -94,10 +94,12 @@ def test_change_takes_a_backup_at_once(etcd, local, tmp_path):
     keeper_config.write_secrets(tmp_path, remote=old.settings)
     unit = Unit(etcd, tmp_path, interval=86400.0)
     try:
-        first = unit.until(lambda status: status.verified_id).verified_id
+        first = unit.until(lambda status: status.verification.verified_id).verification.verified_id
         keeper_config.write_secrets(tmp_path, remote=parts.with_passphrase(old, NEW, OLD).settings)
         unit.change(remote="changed")
-        second = unit.until(lambda status: status.verified_id not in ("", first)).verified_id
+        second = unit.until(
+            lambda status: status.verification.verified_id not in ("", first)
+        ).verification.verified_id
     finally:
         unit.keeper.close()
     listing = Catalog(parts.with_passphrase(local, NEW), "here").read()
@@ -113,7 +115,7 @@ def test_file_name_is_refused_unless_it_encrypts_backups(etcd, local, tmp_path, 
         return backups
 
     given = []
-    monkeypatch.setattr(Backups, "_keeper_config", lambda _: keeper_config.build(folder=tmp_path))
+    monkeypatch.setattr(Backups, "_keeper_config", lambda *_: keeper_config.build(folder=tmp_path))
     monkeypatch.setattr(systemd_unit, "ensure", lambda *arguments: given.append(arguments[2]))
     slip = parts.with_passphrase(local, "passphrase.txt")
     assert "a file's name" in configure().refusal

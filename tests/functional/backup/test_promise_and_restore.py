@@ -75,7 +75,9 @@ def test_hole_lowers_the_promise_until_a_backup_closes_it(
     keeper_config.write_secrets(tmp_path, remote=s3.settings)
     unit = keeper_unit.Unit(member, tmp_path, interval=3600.0, archive_interval=1.0)
     with contextlib.closing(unit.keeper), member.client() as client:
-        status = unit.until(lambda status: status.verified_id and status.checked_at)
+        status = unit.until(
+            lambda status: status.verification.verified_id and status.archive.checked_at
+        )
         cluster_id = client.status().cluster_id
         writes = []
         for number in range(3):
@@ -85,11 +87,11 @@ def test_hole_lowers_the_promise_until_a_backup_closes_it(
         with unit.keeper._election.keep_alive():
             whole = current_status.read(unit.config, status, cluster_id).promise
             time.sleep(5 if fault == "damaged" else 0)  # An early overwrite looks like the upload.
-            spoil(Archive(s3, unit.config.folder), revision, fault)
+            spoil(Archive(s3, unit.config.storage.folder), revision, fault)
             lowered = current_status.read(unit.config, status, cluster_id).promise
         assert whole.revision == writes[-1][0] and not whole.hole_end
         assert lowered.revision == revision - 1
-        assert status.newest_at <= lowered.until < acknowledged_at
+        assert status.backups.newest_at <= lowered.until < acknowledged_at
 
         hooks = unit.triggered
         if noticed_by == "health":
@@ -100,10 +102,10 @@ def test_hole_lowers_the_promise_until_a_backup_closes_it(
             monkeypatch.setattr(journal, "PROBE_INTERVAL", 1.0)
         else:
             monkeypatch.setattr(journal, "CHECK_INTERVAL", 1.0)
-        status = unit.until(lambda status: status.newest_revision >= writes[-1][0])
+        status = unit.until(lambda status: status.backups.newest_revision >= writes[-1][0])
         assert unit.triggered >= hooks + 2, "the status shows the hole, and then its end"
-        assert not status.backup_reason and status.count == 2
-        assert status.vanished_segments == (fault == "deleted")
+        assert not status.backup_reason and status.folder.count == 2
+        assert status.losses.vanished_segments == (fault == "deleted")
         closed = current_status.read(unit.config, status, cluster_id).promise
         assert closed.revision >= writes[-1][0] and not closed.hole_end
 
@@ -116,11 +118,16 @@ def test_lower_retention_makes_room_on_a_full_store(tmp_path, member, full_disk)
     unit = keeper_unit.Unit(member, tmp_path, retention="last=99", verify_every=0)
     with contextlib.closing(unit.keeper), member.client() as client:
         client.put("/large", os.urandom(900_000))
-        full = unit.until(lambda status: client.put("/key", "x") and "is full" in status.error)
-        assert full.count > 1
+        full = unit.until(
+            lambda status: client.put("/key", "x") and "is full" in status.scheduler.error
+        )
+        assert full.folder.count > 1
         unit.change(retention="last=1")
-        status = unit.until(lambda status: status.newest != full.newest)
-        assert not status.error and status.newest_revision > full.newest_revision
+        status = unit.until(lambda status: status.backups.newest != full.backups.newest)
+        assert (
+            not status.scheduler.error
+            and status.backups.newest_revision > full.backups.newest_revision
+        )
 
 
 @pytest.fixture

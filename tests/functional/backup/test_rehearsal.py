@@ -82,7 +82,7 @@ def test_restore_rehearsal_writes_nothing_to_the_remote(production, configured, 
     keeper_config.write(tmp_path / "second.json", configured[-1])
     keeper = BackupScheduler(lambda: None, tmp_path / "second.json", tmp_path / "status.json")
     keeper.step()
-    assert keeper.status.role == "off"
+    assert keeper.status.scheduler.role == "off"
     assert modification_times(production.remote.settings.local_folders[0]) == before
 
 
@@ -100,10 +100,14 @@ def test_keeper_prunes_only_what_no_refused_option_decides(production, configure
     backups.node.state.settings = Settings(problems=(Problem((name,), "Invalid"),))
     backups.configure_keeper()
     (config,) = configured
-    keeps_backups = schedule.Retention.parse(config.retention) == schedule.Retention()
-    keeps = {keeps_backups, config.archive_retention == 0, config.claimant.retention is None}
+    keeps_backups = schedule.Retention.parse(config.backups.retention) == schedule.Retention()
+    keeps = {
+        keeps_backups,
+        config.backups.archive_retention == 0,
+        config.claimant.retention is None,
+    }
     assert keeps == {name == "backup-interval"}
-    assert config.keeps_local_snapshots == (name == "local-snapshot-interval")
+    assert config.snapshots.keeps_local_snapshots == (name == "local-snapshot-interval")
 
 
 def test_restored_application_does_not_take_folder_from_running_owner(production, configured):

@@ -55,7 +55,7 @@ class Application:
         return replace(
             self.backups.build_operations(),
             about=create.Origin("etcd/0", site.folder),
-            cluster=worker.cluster_from_config(site.config),
+            cluster=worker.cluster_from_config(site.config.connection),
         ).create(lambda _: None, **params)
 
     def preview(self, **params):

@@ -181,7 +181,9 @@ def test_unreachable_remote_keeps_the_mirror(site, standby):
         remote = rclone.Remote(remote_settings.from_config("far:backups", config))
         keeper_config.write_secrets(standby.folder, remote=remote.settings)
         standby.tasks.follow_archive(standby.inputs)
-        standby.follower = tasks._build_follower(standby.inputs.config)
+        standby.follower = tasks._build_follower(
+            standby.inputs.config.storage, standby.inputs.config.workspace
+        )
         preview = standby.preview()
     assert "cannot read the primary's backups" in standby.tasks.status.problem(time.time())
     assert preview.point.revision == made.revision
@@ -255,7 +257,9 @@ def test_order_is_found_in_an_earlier_folder_of_the_second_remote(site, standby,
     root.current.mkdir(parents=True)
     STAMP_FILE.inside(root.current).write(Stamp("token", 1, None))
     keeper_config.write_secrets(site.folder, copy=site.remote.settings)
-    monkeypatch.setattr(keeper_files.Config, "root", lambda _: pytest.fail("this remote may hang"))
+    monkeypatch.setattr(
+        keeper_files.Storage, "root", lambda _: pytest.fail("this remote may hang")
+    )
     changes = {"folder": "renamed", "copy": "copy"}
     config = replace(
         site.config, export_fingerprint="x", workdir=str(root.path / "backup"), **changes

@@ -34,7 +34,7 @@ def deploy(etcd, tmp_path):
 
 def test_backup_and_segments_are_encrypted(etcd, encrypted, s3_server, bucket, deploy):
     unit = deploy("etcd", encrypted)
-    unit.until(lambda status: status.newest)
+    unit.until(lambda status: status.backups.newest)
     archiver = archiver_status.FILE.beside(unit.folder / "status.json")
     for _ in range(2):  # Only the later segments go through the rclone daemon.
         revision = write(etcd)
@@ -48,10 +48,10 @@ def test_backup_and_segments_are_encrypted(etcd, encrypted, s3_server, bucket, d
 @pytest.mark.slow
 def test_denied_keeper_changes_no_object(etcd, s3, s3_server, bucket, deploy):
     owner = deploy("etcd", s3)
-    owner.until(lambda status: status.newest)
+    owner.until(lambda status: status.backups.newest)
     owner.keeper.close()
     # The folder is then that of another application, and of another cluster.
-    catalog = owner.config.catalog(s3)
+    catalog = owner.config.storage.catalog(s3)
     (backup,) = catalog.read().manifests
     catalog.write_manifest(replace(backup, cluster_id=1))
     catalog.write_owner(replace(catalog.read_owner(), cluster_id="1", clusters=("1",)))
@@ -62,7 +62,7 @@ def test_denied_keeper_changes_no_object(etcd, s3, s3_server, bucket, deploy):
 
     before = read_store()
     other = deploy("drill", s3)
-    other.until(lambda status: status.write_denial)
+    other.until(lambda status: status.folder.write_denial)
     write(etcd)
     other.step()
     other.keeper.close()

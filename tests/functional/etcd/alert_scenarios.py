@@ -6,7 +6,7 @@ import subprocess
 
 import yaml
 
-from backup import archiver_status, keeper_files
+from backup import archiver_status
 from cluster.model.view import Fault
 from etcd.faults import check_reports, crashes
 from keeper import metrics
@@ -81,7 +81,7 @@ class Scenario:
         if unit in self.stopped or unit == self.units:
             reason = "unreachable" if unit in self.stopped else "joining"
             return metrics.render(
-                config, keeper_files.Status(), None, NOW, reason=reason, free=self.free
+                config, keeper_config.status(), None, NOW, reason=reason, free=self.free
             )
         side = [unit] if unit in self.cut_off else self._others
         answers = {f"etcd-{n}": n in side for n in range(self.units)}
@@ -93,7 +93,7 @@ class Scenario:
         )
         return metrics.render(
             config,
-            keeper_files.Status(),
+            keeper_config.status(),
             seen,
             NOW,
             sight=sight,
@@ -184,7 +184,7 @@ class Grows:
         config = keeper_config.build(units=3 + 4 * added)
         text = LEADS.format(1) + VERSION.format("3.6.18")
         seen = metrics.EtcdMetrics(text, 3 + joined + learners, learners, {"NOSPACE": 0})
-        return dict.fromkeys(range(3), metrics.render(config, keeper_files.Status(), seen, NOW))
+        return dict.fromkeys(range(3), metrics.render(config, keeper_config.status(), seen, NOW))
 
 
 @dataclasses.dataclass(frozen=True)

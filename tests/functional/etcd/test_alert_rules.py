@@ -18,7 +18,6 @@ from alert_scenarios import (
     firing,
 )
 
-from backup import keeper_files
 from backup.standby.status import StandbyStatus
 from cluster.maintenance.model import MaintenanceReport, MaintenanceState
 from cluster.model.view import Fault
@@ -89,7 +88,7 @@ class Standing(Scenario):
     status: StandbyStatus = dataclasses.field(default_factory=StandbyStatus)
 
     def pages(self, minute: int) -> dict[int, str]:
-        config, status = keeper_config.build(units=1), keeper_files.Status()
+        config, status = keeper_config.build(units=1), keeper_config.status()
         return {
             0: metrics.render(config, status, None, NOW, reason="standby", standby=self.status)
         }
@@ -121,7 +120,7 @@ class Mismatched(Scenario):
 
     def page(self, unit: int) -> str:
         config = keeper_config.build(units=1, interval=3600.0)
-        status = keeper_files.Status(role="holder", interval=3600.0, mismatch=self.cause)
+        status = keeper_config.status(role="holder", interval=3600.0, mismatch=self.cause)
         status = replace(status, vanished=self.vanished, hole_end=self.hole_end)
         return metrics.render(config, status, metrics.EtcdMetrics(LEADS.format(1), 1), NOW)
 
@@ -158,7 +157,7 @@ class Maintained(Scenario):
             f"etcd_mvcc_db_total_size_in_use_in_bytes {self.in_use}\n"
         )
         config, seen = keeper_config.build(units=1), metrics.EtcdMetrics(text, 1)
-        return metrics.render(config, keeper_files.Status(), seen, NOW, maintenance=self.report)
+        return metrics.render(config, keeper_config.status(), seen, NOW, maintenance=self.report)
 
 
 @pytest.mark.parametrize(

@@ -90,7 +90,7 @@ def serve(cluster, folder) -> Exporter:
 
 
 def port_of(exporter: Exporter) -> int:
-    return exporter._inputs.load().config.metrics_port
+    return exporter._inputs.load().config.monitoring.metrics_port
 
 
 def scrape(exporter: Exporter, path: str = "/metrics", ca: str | None = None):

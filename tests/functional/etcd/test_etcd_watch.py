@@ -108,7 +108,7 @@ def test_leader_triggers_repeated_hooks_while_member_is_unreachable(cluster):
 
 def probe(watched):
     config = keeper_files.INPUTS.load().config
-    with monitor.Client([config.local], config.tls, 3) as client:
+    with monitor.Client([config.connection.local], config.connection.tls, 3) as client:
         return monitor.probe_members(client)
 
 

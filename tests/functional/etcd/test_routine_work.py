@@ -32,7 +32,7 @@ def config_of(cluster, node):
 
 def verify_snapshot(cluster, node, path):
     """Verify a snapshot as the unit of a node would."""
-    reach = worker.cluster_from_config(config_of(cluster, node))
+    reach = worker.cluster_from_config(config_of(cluster, node).connection)
     cluster_id = cluster.client(node).status().cluster_id
     found = verify.verify_snapshot(path, cluster.folder / "verify")
     return verify.compare_hash(path, found, reach.majority_hash(cluster_id, found.revision))
@@ -50,7 +50,7 @@ def test_routine_work_finds_damage_without_a_scan(cluster):
     with pytest.raises(verify.VerificationError):
         verify_snapshot(cluster, odd, client.snapshot(odd.folder / "db", odd.client_url).path)
     archived = []
-    reach = worker.cluster_from_config(config_of(cluster, good))
+    reach = worker.cluster_from_config(config_of(cluster, good).connection)
     Hasher(reach, client.status().cluster_id, archived.append).step()
 
     assert count_scans(client) == 0

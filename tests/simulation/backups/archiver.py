@@ -43,7 +43,7 @@ class Process:
     """Stands in for `ArchiverProcess`. It archives only when the history calls `step`."""
 
     def __init__(self, config: Config, base: Base, status: pathlib.Path, host: KeeperHost) -> None:
-        self._config, self._client = config, host.etcd.cluster(config)
+        self._config, self._client = config, host.etcd.cluster(config.connection)
         publish = archiver_status.FILE.at(status).write
         self._archiver = Archiver(config, status.with_suffix(""), base, publish, host)
         self.has_exited = self.is_replaced = self._watched = False
@@ -55,7 +55,9 @@ class Process:
     def step(self) -> None:
         """Exit if another unit is elected. Otherwise write a segment, and upload the spool."""
         try:
-            self.is_replaced = election.is_other_elected(self._client, self._config)
+            self.is_replaced = election.is_other_elected(
+                self._client, self._config.identity, self._config.lineage
+            )
         except errors.EtcdError:
             return
         if self.is_replaced:
@@ -144,7 +146,9 @@ class Writer:
         if process := world.machine.archiver:
             seconds = world.now - self._opened_at
             # A store that is behind gets fewer, larger segments.
-            least = process._config.archive_interval if process._archiver._spool.idle else 60
+            least = (
+                process._config.backups.archive_interval if process._archiver._spool.idle else 60
+            )
             require(seconds >= least, "a segment is finished early", seconds)
             duties.check_new_segment(world, header, process.reached, seconds)
             process.reached = self.last

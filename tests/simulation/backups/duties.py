@@ -41,20 +41,23 @@ def check_poll(world: World, before: Snapshot | None) -> None:
     """Check a step of the scheduler. `before` was the last backup when that began."""
     machine, app = world.machine, world.machine.app
     status, taken = machine.keeper.status, find_last_backup(world) is not before
-    if status.write_denial and app.heir_of == {app.deployment} and world.snapshots:
+    if status.folder.write_denial and app.heir_of == {app.deployment} and world.snapshots:
         advised = (
-            "restore time=latest" in status.write_denial or app.model not in machine.config.folder
+            "restore time=latest" in status.folder.write_denial
+            or app.model not in machine.config.storage.folder
         )
-        require(advised, "a namesake is not offered the backups", status.write_denial)
-    if status.role != "holder" or status.write_denial:
+        require(advised, "a namesake is not offered the backups", status.folder.write_denial)
+    if status.scheduler.role != "holder" or status.folder.write_denial:
         require(not taken, "a unit that is not elected takes a backup")
-        require(status.role == "blind" or not machine.archiver, "a second archiver runs")
+        require(status.scheduler.role == "blind" or not machine.archiver, "a second archiver runs")
         return
     _check_schedule(world, before, app.options["interval"], "backup", taken=taken)
     require(bool(machine.archiver) == bool(app.options["archive_interval"]), "no archiver runs")
     bucket = world.buckets["primary"]
     if before and not bucket.locked_for:
-        _, at = bucket.objects.get(f"{machine.config.folder}/snapshots/heartbeat.json", (b"", 0.0))
+        _, at = bucket.objects.get(
+            f"{machine.config.storage.folder}/snapshots/heartbeat.json", (b"", 0.0)
+        )
         require(world.now < at + write_access.HEARTBEAT + _SLACK, "the owner sends no heartbeat")
 
 
@@ -87,7 +90,7 @@ def _check_schedule(
 def _has_other_passphrase(world: World, backup: Snapshot) -> bool:
     bucket = world.buckets["primary"]
     names = (name for name, each in world.snapshots.items() if each is backup)
-    stored = f"{world.machine.config.folder}/snapshots/{next(names, '')}.db"
+    stored = f"{world.machine.config.storage.folder}/snapshots/{next(names, '')}.db"
     current = bucket.settings.passphrases.current
     return bucket.keys.get(stored, current) != current
 
@@ -99,8 +102,12 @@ def check_local_poll(world: World, before: list[LocalSnapshot], now: list[LocalS
     taken, deleted = ([s for s in a if s not in b] for a, b in ((now, before), (before, now)))
     if app.restoring:
         require(not taken and not deleted, "local snapshots change during a restore")
-    elif app.options["remote"] and not status.write_denial:
-        old = [s for s in before if status.verified_id and world.now > s.manifest.taken_at + WEEK]
+    elif app.options["remote"] and not status.folder.write_denial:
+        old = [
+            s
+            for s in before
+            if status.verification.verified_id and world.now > s.manifest.taken_at + WEEK
+        ]
         require(not taken and deleted == old, "local snapshots ignore the remote's backups")
     elif not app.cluster.blocked:
         last = next((world.snapshots[each.id] for each in before), None)
@@ -199,8 +206,10 @@ def check_caught_up(world: World) -> None:
         headers = [each.header for each in folder.segments.values()]
         lacking = [s for s in lacking if any(h.first <= s.revision <= h.last for h in headers)]
     require(not lacking or not app.options["archive_interval"], "a point has no copy", lacking)
-    status = next(m.keeper.status for m in app.machines if m.keeper.status.role == "holder")
-    require(status.copies, "the status lacks the copies")
+    status = next(
+        m.keeper.status for m in app.machines if m.keeper.status.scheduler.role == "holder"
+    )
+    require(status.secondary.copies, "the status lacks the copies")
 
 
 def check_pruned(world: World) -> None:

@@ -147,7 +147,7 @@ CLIENT = Client()
 class Etcd(host.EtcdAccess):
     """The keeper's access to the cluster."""
 
-    def cluster(self, config: Config) -> Client:
+    def cluster(self, _: object) -> Client:
         return CLIENT
 
     connect_local = cluster
@@ -160,19 +160,22 @@ class Etcd(host.EtcdAccess):
     def is_diverged(self) -> bool:
         return False
 
-    def is_restoring(self, config: Config) -> bool:
+    def is_restoring(self, _: object) -> bool:
         return CLOCK.world.machine.app.restoring
 
-    def served_token(self, config: Config) -> str | None:
+    def served_token(self, _: object) -> str | None:
         return None if self.blocks_clients() else CLOCK.world.machine.app.generation.token
 
-    def read_stamp(self, config: Config, *_: object) -> Stamp:
-        return Stamp(config.token, config.generation, None)
+    def read_stamp(self, *_: object) -> Stamp:
+        lineage = CLOCK.world.machine.config.lineage
+        return Stamp(lineage.token, lineage.generation, None)
 
     def back_up(
         self, config: Config, client: Client, remote: Any, cache: object, compare: bool, _: bool
     ) -> Manifest:
-        return create_backup(client, client, config.catalog(remote), comparison_wait=compare)
+        return create_backup(
+            client, client, config.storage.catalog(remote), comparison_wait=compare
+        )
 
     @contextlib.contextmanager
     def stage_local_snapshot(self, *_: object) -> Generator[tuple[Manifest, pathlib.Path]]:
@@ -183,7 +186,7 @@ class Etcd(host.EtcdAccess):
 
     def verify_backup(self, config: Config, manifest: Manifest, _: object) -> verify.Verification:
         with _as_worker() as (folder, remote):
-            source = fetch.source_of(config.folder, manifest)
+            source = fetch.source_of(config.storage.folder, manifest)
             download = functools.partial(fetch.fetch, source, folder, remote)
             compare = functools.partial(majority_hash, CLIENT, manifest.cluster_id)
             return verify.verify_backup(download, folder, manifest, compare)
@@ -191,11 +194,11 @@ class Etcd(host.EtcdAccess):
     def verify_archive(
         self, config: Config, plan: RebuildPlan, target: Manifest, _: object
     ) -> None:
-        source = fetch.source_of(config.folder, plan.base).to_point_in_time(
+        source = fetch.source_of(config.storage.folder, plan.base).to_point_in_time(
             revision=target.revision, segments=archive.chain_digest(plan.segments)
         )
         with _as_worker() as (folder, remote):
-            keys = config.signing_keys()
+            keys = config.storage.signing_keys()
             found = read(fetch.fetch(source, folder, remote, keys=keys, listed=plan.segments).path)
         if found.mixed or _hash(found.state, found.damaged).hash != target.hash:
             raise verify.MismatchError.between(plan.base, target)
@@ -203,7 +206,7 @@ class Etcd(host.EtcdAccess):
     def start_archiver(self, config: Config, base: Any, status: pathlib.Path) -> archiver.Process:
         return archiver.Process(config, base, status, HOST)
 
-    def watch(self, config: Config, endpoint: str, after: int) -> archiver.Stream:
+    def watch(self, _: object, endpoint: str, after: int) -> archiver.Stream:
         return archiver.Stream(after)
 
     def open_segment(self, path: pathlib.Path, cluster_id: int, after: int) -> archiver.Writer:
@@ -226,7 +229,7 @@ def _as_worker() -> Generator[tuple[pathlib.Path, store.Remote]]:
     """Yield a directory and the remote, and report errors as the worker process does."""
     try:
         with work_directory() as folder:
-            yield folder, CLOCK.world.machine.config.root()
+            yield folder, CLOCK.world.machine.config.storage.root()
     except (RemoteError, errors.EtcdError) as error:
         kind = verify.VerificationError if verify.is_damage(error) else verify.InconclusiveError
         raise kind(str(error)) from error
@@ -249,8 +252,8 @@ def _take_snapshot(*, local: bool = False) -> tuple[Manifest, bytes]:
     world = CLOCK.world
     machine, now = world.machine, CLOCK.time()
     app, cluster, config = machine.app, CLIENT._cluster, machine.config
-    revision = cluster.head.revision
-    name = backup_manifest.new_id(now, config.generation, revision)
+    revision, lineage = cluster.head.revision, config.lineage
+    name = backup_manifest.new_id(now, lineage.generation, revision)
     truth = Snapshot(
         cluster.head, app.deployment, cluster.id, cluster.compacted, cluster.auth, world.now,
         damaged=machine.member in cluster.damaged, on_demand=world.commanding,
@@ -260,8 +263,8 @@ def _take_snapshot(*, local: bool = False) -> tuple[Manifest, bytes]:
     digest = (len(content), hashlib.sha256(content).hexdigest())
     write = last_write.digest(archiver.key_of(cluster.head))
     return Manifest(
-        name, f"{name}.db", cluster.id, config.generation, config.token, revision, 1, VERSION, "",
-        *digest, *digest, "", 0, (), config.unit, now, 1.0,
+        name, f"{name}.db", cluster.id, lineage.generation, lineage.token, revision, 1, VERSION,
+        "", *digest, *digest, "", 0, (), config.identity.unit, now, 1.0,
         extra_state="authentication" if cluster.auth.enabled else "",
         highest_revision=revision, compacted=cluster.compacted,
         auth_revision=cluster.auth.revision,

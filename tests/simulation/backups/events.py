@@ -382,7 +382,7 @@ class Events(Runner):
             each.path.write_bytes(b"?" + intact[1:])
             world.disturbed = True
             self.poll_all(1, HOUR)
-            needed = not world.app.options["remote"] or machine.keeper.status.write_denial
+            needed = not world.app.options["remote"] or machine.keeper.status.folder.write_denial
             if needed and not store.read_sound()[0].is_intact():
                 raise Violation(f"a damaged local snapshot is not replaced: {each.id}")
             with contextlib.suppress(FileNotFoundError):
@@ -428,8 +428,14 @@ class Events(Runner):
         world, app, bucket = self.world, self.world.app, self.world.buckets["primary"]
         self.poll_all(2, 150.0)
         statuses = [each.keeper.status for each in app.machines if each.keeper]
-        elected = [each for each in statuses if each.role == "holder" and not each.error]
-        newest = next((each.newest for each in elected if not each.write_denial), "")
+        elected = [
+            each
+            for each in statuses
+            if each.scheduler.role == "holder" and not each.scheduler.error
+        ]
+        newest = next(
+            (each.backups.newest for each in elected if not each.folder.write_denial), ""
+        )
         if not newest or bucket.settings.local_folders or bucket.down or app.cluster.alarm:
             return
         if world.tied and newest not in list(invariants.read_folder(world).backups)[:1]:
@@ -438,7 +444,7 @@ class Events(Runner):
         bucket.objects = {name: each for name, each in bucket.objects.items() if part not in name}
         world.tampered_at = world.now
         self.poll_all(1, 150.0)
-        if not any(each.keeper and each.keeper.status.vanished for each in app.machines):
+        if not any(each.keeper and each.keeper.status.losses.vanished for each in app.machines):
             raise Violation(f"a backup vanishes unnoticed: {newest}")
 
     def on_lose_segment(self) -> None:

@@ -41,7 +41,7 @@ def check_promise(world: World, *, alone: bool = False) -> None:
         archiver = archiver_status.FILE.read()
         at_risk = archiver_status.seconds_at_risk(machine.keeper.status, archiver, CLOCK.time())
         claims["the metrics"] = max(CLOCK.time() - at_risk, 0.0)
-    kept = Remotes.from_settings(machine.config.root().settings, None)
+    kept = Remotes.from_settings(machine.config.storage.root().settings, None)
     if alone:
         remote = juju.add_passphrases(kept.settings[0], {"passphrase": world.secret["passphrase"]})
     else:
@@ -53,7 +53,10 @@ def check_promise(world: World, *, alone: bool = False) -> None:
 
 def check_standby(world: World, standby: Machine, poll: Callable[[], Snapshot | None]) -> None:
     """Check that a standby has what `health` has promised, unless it reports a problem."""
-    follows = standby.config.folder == world.machine.config.folder and not world.tampered_at
+    follows = (
+        standby.config.storage.folder == world.machine.config.storage.folder
+        and not world.tampered_at
+    )
     promised = _ask_health(world) if follows else None
     data = poll()
     require(data or not (promised and world.is_calm), "a standby lacks what health promised")
@@ -86,7 +89,7 @@ def _is_decidable(world: World) -> bool:
         for name, original in bucket.originals.items()
     )
     status = world.machine.keeper.status
-    shared = world.other or app is not world.app or status.write_denial
+    shared = world.other or app is not world.app or status.folder.write_denial
     return not (unseen or shared or world.reverted or world.skewed)
 
 

@@ -157,7 +157,7 @@ class History(Events):
         for _ in range(6):
             self.poll_all(1, 1200.0 if unsound else 300.0)
             statuses = [each.keeper.status for each in world.app.machines]
-            if any(each.write_denial or each.copy_error for each in statuses):
+            if any(each.folder.write_denial or each.secondary.copy_error for each in statuses):
                 return
             if self._is_current(invariants.prepare(world, juju.choose_latest())):
                 return
@@ -187,20 +187,27 @@ class History(Events):
             status = machine.keeper.status
             only_redeployed = set(self.script) <= {*ORDINARY, "redeploy", "inherit"}
             # Heartbeats are rare on a store that keeps them all, so an heir waits for hours.
-            waits = world.buckets["primary"].locked_for and "may still be" in status.write_denial
-            denied = status.write_denial and machine.config.restored_from and not waits
+            waits = (
+                world.buckets["primary"].locked_for
+                and "may still be" in status.folder.write_denial
+            )
+            denied = (
+                status.folder.write_denial and machine.config.lineage.restored_from and not waits
+            )
             if only_redeployed and denied and not self._passes_over_owner():
-                raise Violation(f"a restored cluster does not inherit: {status.write_denial}")
-            if problem := status.problem_message(world.now) or status.copy_error:
+                raise Violation(
+                    f"a restored cluster does not inherit: {status.folder.write_denial}"
+                )
+            if problem := status.problem_message(world.now) or status.secondary.copy_error:
                 return problem
         if not self._is_current(invariants.prepare(world, juju.choose_latest())):
             return "latest lacks the newest data"
         copies = promises.read_folder(world, world.buckets["copy"], app.options["folder"])
-        if app.options["copy"] and status.verified_id not in copies.backups:
+        if app.options["copy"] and status.verification.verified_id not in copies.backups:
             return "" if world.corrupted else "the newest verified backup has no copy"
         if app.options["copy"] and (name := leftovers.find_truncated_copy(world)):
             return f"the copy of {name} is cut off"
-        follows = self.standby and self.standby.config.folder == app.options["folder"]
+        follows = self.standby and self.standby.config.storage.folder == app.options["folder"]
         follows = follows and not (world.reverted or world.corrupted)
         if follows and not self._is_current(self.poll_standby()):
             return f"the standby lacks the newest data: {self.standby.keeper.status}"

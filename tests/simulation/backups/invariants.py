@@ -91,7 +91,9 @@ def _check_base(world: World, chosen: juju.Chosen, found: Snapshot) -> None:
         return
     newest = next(iter(backups))
     best = next((name for name in backups if name in folder.verified), newest)
-    copied = records.read_folder(world, "copy").segments if world.machine.config.copy else {}
+    copied = (
+        records.read_folder(world, "copy").segments if world.machine.config.storage.copy else {}
+    )
     segments = (copied | folder.segments).values()
     usable = found.state in promises.find_restorable([backups[best]], segments)
     wanted = best if usable and backups[best].auth == backups[newest].auth else newest
@@ -295,21 +297,21 @@ def check_health(world: World) -> None:
     if config.off:
         return
     status = current_status.read(config, machine.keeper.status, cluster.id).status
-    if status.write_denial or status.error or not status.newest:
+    if status.folder.write_denial or status.scheduler.error or not status.backups.newest:
         return
-    if status.newest in world.known_damaged:
-        raise Violation(f"health counts a damaged backup: {status.newest}")
-    newest = world.snapshots[status.newest]
+    if status.backups.newest in world.known_damaged:
+        raise Violation(f"health counts a damaged backup: {status.backups.newest}")
+    newest = world.snapshots[status.backups.newest]
     if newest.deployment != app.deployment:
-        raise Violation(f"health counts another cluster's backup: {status.newest}")
+        raise Violation(f"health counts another cluster's backup: {status.backups.newest}")
     # A compaction can remove the evidence of a revert, but then the backup is behind in any case.
     readable = newest.state.revision >= cluster.compacted
     if readable and cluster.head.at(newest.state.revision) is not newest.state:
-        raise Violation(f"health counts a backup of another history: {status.newest}")
-    if status.listed_at == CLOCK.time():
-        stored = dict(_stored(world, world.buckets["primary"], config.folder))
-        if status.newest not in stored:
-            raise Violation(f"health counts a backup that is gone: {status.newest}")
+        raise Violation(f"health counts a backup of another history: {status.backups.newest}")
+    if status.folder.listed_at == CLOCK.time():
+        stored = dict(_stored(world, world.buckets["primary"], config.storage.folder))
+        if status.backups.newest not in stored:
+            raise Violation(f"health counts a backup that is gone: {status.backups.newest}")
 
 
 def check_archive_claim(world: World) -> None:

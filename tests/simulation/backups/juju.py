@@ -29,6 +29,8 @@ from hook.backups.sources import RestoreSources
 from hook.context.settings import Settings
 from simulation.backups import etcd
 from simulation.backups.world import CLOCK, FOLDER, Violation
+from support import keeper_config
+from support.any_record import replace
 
 if TYPE_CHECKING:
     from backup.admin.operations import Operations
@@ -145,15 +147,15 @@ def configure_keeper() -> None:
     remote, copy = (_find_settings(name) for name in ("primary", "copy"))
     options["copy"] = copy.fingerprint if options["copy"] and options["remote"] else ""
     options["remote"] = remote.fingerprint if options["remote"] else ""
-    machine.config = keeper_files.Config(
-        machine.name, machine.member, ("here",), "here", "", "", "",
+    machine.config = keeper_config.build(
+        machine.name, "here", ca="", cert="", key="",
         generation=app.generation.number, token=app.generation.token,
         highest_revision=revision_bump.highest_known(app.generation),
         application="etcd", model=claimant.model, model_uuid=claimant.model_uuid,
         restored_from=claimant.continues, owner_wrote_at=claimant.owner_wrote_at,
         workdir=f"{machine.data_root}/backup", keys=app.keys.fingerprint,
-        local_snapshot_interval=3600.0, secrets=str(keeper_files.SECRETS), **options,
-    )  # fmt: skip
+        local_snapshot_interval=3600.0, )  # fmt: skip
+    machine.config = replace(machine.config, **options)
     keeper_files.update(keeper_files.SECRETS, remote=remote, copy=copy, keys=app.keys)
     hold = Hold.RESTORE if app.restoring else Hold.NONE
     keeper_files.update(keeper_files.INPUTS, optional_config=machine.config, hold=hold)
@@ -225,6 +227,6 @@ def recover() -> tuple[Source, Snapshot] | None:
 def take_last_backup() -> None:
     """Make one attempt to save the last writes, as the last unit's removal does."""
     config = keeper_files.read_config()
-    if config and (target := last_writes.find_target(config)):
+    if config and (target := last_writes.find_target(config.storage, config.backups)):
         with contextlib.suppress(*REFUSALS):
             last_writes.save(config, rclone.Remote(target.settings), archives=False)

@@ -10,10 +10,9 @@ from __future__ import annotations
 
 import collections
 import itertools
+import json
 import math
 from typing import TYPE_CHECKING, Any, NamedTuple
-
-from msgspec import structs
 
 from backup import archiver_status
 from backup.catalog.manifest import Manifest
@@ -24,7 +23,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from backup.catalog.owner import FolderOwner
-    from backup.keeper_files import Status
+    from backup.keeper_status import Status
     from simulation.backups.world import World
 
 _STEP = 30.0  # seconds that can pass within one step
@@ -80,7 +79,7 @@ class Pace:
         world, machine, before = self._world, self._world.machine, self._before
         status, requests = machine.keeper.status, list(world.requests)
         started = {each._name: each for each in machine.tasks if each._name not in before.tasks}
-        works = status.role in ("holder", "candidate") and not status.error
+        works = status.scheduler.role in ("holder", "candidate") and not status.scheduler.error
         new_archiver = machine.archiver and machine.archiver is not before.archiver
         if new_archiver or machine.config != self._config:
             # The archive or its retention may have changed.
@@ -89,7 +88,7 @@ class Pace:
         require(wait > 0, "the keeper polls without a pause", wait)
         _check_order(requests)
         records.check_alarm(world, before.status)
-        records.check_copy_error(status.copy_error)
+        records.check_copy_error(status.secondary.copy_error)
         if "listing" in requests:
             self._check_share()
         if works and not (world.skewed or world.on_request):
@@ -125,17 +124,24 @@ class Pace:
     @property
     def _is_elected(self) -> bool:
         status = self._world.machine.keeper.status
-        return status.role == "holder" and not status.write_denial
+        return status.scheduler.role == "holder" and not status.folder.write_denial
 
     def _check_share(self) -> None:
         """Check that a share whose backups this keeper has seen is not taken for a new one."""
         world, status = self._world, self._world.machine.keeper.status
-        folder = world.machine.config.folder
+        folder = world.machine.config.storage.folder
         if folder == self._used_folder and world.buckets["primary"].settings.local_folders:
             names = (n for n in self._before.objects if n.startswith(f"{folder}/snapshots/"))
             if all("/heartbeat" in each for each in names):
-                require(status.write_denial or status.error, "a bare mount point gets backups")
-        if status.newest and not (status.write_denial or status.error) and self._before.owner:
+                require(
+                    status.folder.write_denial or status.scheduler.error,
+                    "a bare mount point gets backups",
+                )
+        if (
+            status.backups.newest
+            and not (status.folder.write_denial or status.scheduler.error)
+            and self._before.owner
+        ):
             self._used_folder = folder
 
     def _check_heartbeat(self, requests: list[str]) -> None:
@@ -145,27 +151,31 @@ class Pace:
         """
         world, status = self._world, self._world.machine.keeper.status
         bucket, sent = world.buckets["primary"], requests.count("heartbeat")
-        if status.role != "holder":
+        if status.scheduler.role != "holder":
             require(not sent, "a unit that is not elected sends a heartbeat")
         elif world.is_calm:
             early = self._age("heartbeat") < _HEARTBEAT - _STEP
             require(sent <= (not early), "heartbeats are too frequent")
         late = not sent and _HEARTBEAT + _STEP < self._age("heartbeat") < math.inf
         can_write = not (bucket.locked_for or bucket.down or bucket.read_only)
-        if late and can_write and status.role == "holder" and "listing" in requests:
+        if late and can_write and status.scheduler.role == "holder" and "listing" in requests:
             owns = records.find_owner(world, bucket) is world.machine.app
             # If its backups are damaged, a recovered cluster cannot show that it is the owner.
-            owns = owns and not (world.corrupted and status.write_denial and not status.mismatch)
-            require(not owns or status.mismatch == "missing", "a heartbeat is late")
+            owns = owns and not (
+                world.corrupted and status.folder.write_denial and not status.folder.mismatch
+            )
+            require(not owns or status.folder.mismatch == "missing", "a heartbeat is late")
 
     def _check_listings(self, requests: list[str]) -> None:
         """Check that the folder is listed in time, and only for a reason."""
         machine, before = self._world.machine, self._before
         status, age = before.status, self._age("listing")
         same_election = before.election_key and before.election_key is machine.app.cluster.key
-        same_election = same_election and status.role == machine.keeper.status.role
+        same_election = (
+            same_election and status.scheduler.role == machine.keeper.status.scheduler.role
+        )
         work = [r for r in requests if r in _WORK]
-        checked = machine.keeper.status.checked_at >= before.at
+        checked = machine.keeper.status.archive.checked_at >= before.at
         if before.owner != self._owner and work[:2] == ["listing", "listing"]:
             del work[0]  # A new owner file calls for a second listing, with its heartbeat.
         for previous, each in itertools.pairwise(work):
@@ -174,36 +184,50 @@ class Pace:
             require(not repeated, "a listing is repeated", work)
         if machine.config != self._config or not same_election:
             return
-        if status.write_denial:
+        if status.folder.write_denial:
             period = 60.0
-        elif status.role == "holder":
+        elif status.scheduler.role == "holder":
             period = 120.0
-        elif not status.newest:
+        elif not status.backups.newest:
             period = 15.0
         else:
-            late = before.at - status.covered_at(before.at) >= 2 * status.interval
-            period = 60.0 if late or not status.verified_id else 300.0
+            late = (
+                before.at - status.backups.covered_at(before.at) >= 2 * status.scheduler.interval
+            )
+            period = 60.0 if late or not status.verification.verified_id else 300.0
         if "listing" not in work:
             require(age < period, "a listing is overdue", age)
         elif not (self._verifying or {"backup", "archive listing"} & {*work}):
             # The backup that an archiver has asked for may have been taken on demand.
-            asked = machine.archiver and archiver_status.FILE.read().wanted > status.newest_at
-            asked = asked and machine.keeper.status.newest != status.newest
+            asked = (
+                machine.archiver and archiver_status.FILE.read().wanted > status.backups.newest_at
+            )
+            asked = asked and machine.keeper.status.backups.newest != status.backups.newest
             require(asked or age >= period - _STEP, "the folder is listed for no reason", age)
 
     def _check_archive_checks(self) -> None:
         """Check that the archiver's unit checks the archive every few minutes, and no oftener."""
         machine, before = self._world.machine, self._before
         status = machine.keeper.status
-        if not (machine.archiver and status.newest):
-            require(not status.checked_at, "a unit that does not archive vouches for the archive")
+        if not (machine.archiver and status.backups.newest):
+            require(
+                not status.archive.checked_at,
+                "a unit that does not archive vouches for the archive",
+            )
             return
-        require(not status.backup_reason, "a hole is reported without a cause", status.hole_end)
-        idle = status.newest_revision == status.revision
+        require(
+            not status.backup_reason, "a hole is reported without a cause", status.archive.hole_end
+        )
+        idle = status.backups.newest_revision == status.scheduler.revision
         period = _CHECK * (2 if idle else 1)
-        require(before.at - status.checked_at < period, "a check of the archive is overdue")
-        if before.status.checked_at and status.checked_at != before.status.checked_at:
-            age = status.checked_at - before.status.checked_at
+        require(
+            before.at - status.archive.checked_at < period, "a check of the archive is overdue"
+        )
+        if (
+            before.status.archive.checked_at
+            and status.archive.checked_at != before.status.archive.checked_at
+        ):
+            age = status.archive.checked_at - before.status.archive.checked_at
             same = machine.config == self._config
             require(age >= _CHECK or not same, "the archive is checked for no reason", age)
 
@@ -215,11 +239,13 @@ class Pace:
             require(not (pruned or swept), "a unit prunes out of turn")
             return
         status = machine.keeper.status
-        archives = machine.archiver and status.newest
+        archives = machine.archiver and status.backups.newest
         age = self._age("archive listing")
         if "backup" in requests or (archives and age > HOUR + _STEP):
             require(pruned, "pruning is overdue")
-        elif pruned and not (status.unchanged_at >= before.at and (swept or status.count > 1)):
+        elif pruned and not (
+            status.backups.unchanged_at >= before.at and (swept or status.folder.count > 1)
+        ):
             # A skipped backup may also be followed by pruning, if another has expired meanwhile.
             require(archives and age > HOUR - _STEP, "the archive is listed for no reason", age)
         if not pruned or world.buckets["primary"].locked_for:
@@ -251,7 +277,7 @@ class Pace:
         current = [n for n, each in folder.backups.items() if each.cluster_id == app.cluster.id]
         waiting = len(list(itertools.takewhile(lambda n: n not in folder.verified, current)))
         every = app.options.get("verify_every", 1)
-        due = waiting >= (every if world.machine.keeper.status.verified_id else 1)
+        due = waiting >= (every if world.machine.keeper.status.verification.verified_id else 1)
         delay = 2 * app.options["interval"] - self._age("uncompared")
         if started:
             # A backup that was taken on demand may still need its comparison with the members.
@@ -265,8 +291,8 @@ class Pace:
     # The secondary remote
 
     def _describe_job(self, status: Status) -> tuple[object, ...]:
-        elected = status.role == "holder" and not status.write_denial
-        return status.verified_id, elected, self._world.machine.config
+        elected = status.scheduler.role == "holder" and not status.folder.write_denial
+        return status.verification.verified_id, elected, self._world.machine.config
 
     def _check_round_is_due(self, *, started: bool) -> None:
         """Check that a round starts for each verified backup, and else every ten minutes."""
@@ -365,7 +391,7 @@ class Pace:
 
 def _log_changes(world: World, before: Status, now: Status) -> None:
     if world.trace is not None:
-        old, new = structs.asdict(before), structs.asdict(now)
+        old, new = json.loads(before.to_json()), json.loads(now.to_json())
         changes = {name: value for name, value in new.items() if value != old[name]}
         world.log(f"reports {changes}")
 
@@ -379,5 +405,6 @@ def _check_order(requests: list[str]) -> None:
 
 
 def _read_newest_manifest(world: World) -> Manifest:
-    stem = f"{world.machine.app.options['folder']}/snapshots/{world.machine.keeper.status.newest}"
+    newest = world.machine.keeper.status.backups.newest
+    stem = f"{world.machine.app.options['folder']}/snapshots/{newest}"
     return Manifest.from_json(promises.read_document(world.buckets["primary"], stem).decode())

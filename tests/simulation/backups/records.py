@@ -13,7 +13,7 @@ from simulation.backups import promises
 from simulation.backups.world import HOUR, WEEK, require
 
 if TYPE_CHECKING:
-    from backup.keeper_files import Status
+    from backup.keeper_status import Status
     from simulation.backups.store import Bucket
     from simulation.backups.world import Application, Snapshot, World
 
@@ -46,31 +46,35 @@ def find_owner(world: World, bucket: Bucket) -> Application | None:
 def check_status(world: World) -> None:
     """Check the status of a keeper that has just listed its folder."""
     app, status = world.machine.app, world.machine.keeper.status
-    check_denial(world, status.write_denial)
+    check_denial(world, status.folder.write_denial)
     if not world.is_calm:
         return
     bucket = world.buckets["primary"]
     folder = read_folder(world, "primary")
     current = [n for n, each in folder.backups.items() if each.cluster_id == app.cluster.id]
-    require(status.newest == "".join(current[:1]), "the status has the wrong backup", current)
-    denied = status.write_denial and find_owner(world, bucket) is app
-    require(not denied, "the owner is denied its folder", status.write_denial)
-    if not current or status.write_denial:
+    require(
+        status.backups.newest == "".join(current[:1]), "the status has the wrong backup", current
+    )
+    denied = status.folder.write_denial and find_owner(world, bucket) is app
+    require(not denied, "the owner is denied its folder", status.folder.write_denial)
+    if not current or status.folder.write_denial:
         return
     newest, interval = folder.backups[current[0]], app.options["interval"]
-    require(abs(status.newest_at - newest.taken_at) < 1, "the status has the wrong time")
-    if status.role == "holder":
+    require(abs(status.backups.newest_at - newest.taken_at) < 1, "the status has the wrong time")
+    if status.scheduler.role == "holder":
         check_owner_is_current(world, bucket)
         for each in () if bucket.locked_for else folder.pinned & folder.backups.keys():
             _, at = bucket.objects[f"{app.options['folder']}/snapshots/{each}.pin.json"]
             require(world.now < at + 14 * HOUR, "a pin is left to the store's expiry rule", each)
-        require(status.next_at <= world.now + interval, "the next backup is planned too late")
+        require(
+            status.scheduler.next_at <= world.now + interval, "the next backup is planned too late"
+        )
     elif newest.state is app.cluster.head and world.now < newest.taken_at + 23 * HOUR:
-        age = world.now - status.covered_at(world.now)
+        age = world.now - status.backups.covered_at(world.now)
         require(age < interval + _SLACK, "an idle cluster's backup is called late", age)
-    if status.unchanged_at:
+    if status.backups.unchanged_at:
         later = app.cluster.head.since(newest.state.revision)[:1]
-        missed = later and later[0].written_at < status.unchanged_at - _SLACK
+        missed = later and later[0].written_at < status.backups.unchanged_at - _SLACK
         require(not missed, "the status calls a changed cluster unchanged")
 
 
@@ -99,10 +103,15 @@ def check_alarm(world: World, before: Status) -> None:
     """Check that a loss is reported until it is a week old, is accepted, or is undone."""
     status, objects = world.machine.keeper.status, world.buckets["primary"].objects
     accepted = any("/deleted." in name for name in objects)
-    if accepted or world.skewed or status.role == "off" or world.now > before.vanished_at + WEEK:
+    if (
+        accepted
+        or world.skewed
+        or status.scheduler.role == "off"
+        or world.now > before.losses.vanished_at + WEEK
+    ):
         return
-    for each in {*before.vanished} - {*status.vanished}:
-        is_back = f"{world.machine.config.folder}/snapshots/{each}.db" in objects
+    for each in {*before.losses.vanished} - {*status.losses.vanished}:
+        is_back = f"{world.machine.config.storage.folder}/snapshots/{each}.db" in objects
         require(is_back, "the alarm about a vanished backup ends early", each)
 
 

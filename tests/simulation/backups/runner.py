@@ -68,16 +68,25 @@ class Runner:
             machine.pace.begin()
             wait = machine.keeper.step()
             status = machine.keeper.status
-            world.log(f"polled: {status.role} {status.write_denial or status.error}")
-            problem = status.write_denial or status.error or status.copy_error
+            error = status.folder.write_denial or status.scheduler.error
+            world.log(f"polled: {status.scheduler.role} {error}")
+            problem = error or status.secondary.copy_error
             if self.faultless and problem and not machine.app.cluster.blocked:
                 raise Violation(f"a guard fires without a fault: {problem}")
-            if status.vanished_count and not (world.tampered_at or world.skewed or world.reverted):
-                raise Violation(f"a deletion by the charm raises an alarm: {status.vanished}")
+            if status.losses.vanished_count and not (
+                world.tampered_at or world.skewed or world.reverted
+            ):
+                raise Violation(
+                    f"a deletion by the charm raises an alarm: {status.losses.vanished}"
+                )
             if world.is_calm:
                 duties.check_poll(world, before)
             machine.pace.end(wait)
-            local = status.write_denial or not machine.config.remote or machine.has_snapshots
+            local = (
+                status.folder.write_denial
+                or not machine.config.storage.remote
+                or machine.has_snapshots
+            )
             if local or r.random() < 0.05:
                 self._poll_local_snapshots(machine)
             if world.on_request is None and r.random() < 0.07:
@@ -119,7 +128,7 @@ class Runner:
             world.log(f"local snapshots: {[each.id for each in kept]}")
         if world.is_calm:
             duties.check_local_poll(world, before, kept)
-        needed = machine.keeper.status.write_denial or not app.options["remote"]
+        needed = machine.keeper.status.folder.write_denial or not app.options["remote"]
         if not needed or app.restoring or app.cluster.blocked:
             return
         if not kept or kept[0].manifest.cluster_id != app.cluster.id:

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 from backup import keeper_files
 from keeper import metrics
 from simulation.long_term.application import Application
+from support import keeper_config
 
 if TYPE_CHECKING:
     import pathlib
@@ -129,7 +130,7 @@ class World:
         found: list[str] = []
         for member in (member for app in self.applications for member in app.running):
             stored = keeper_files.SECRETS.inside(member.folder).read().deadlines
-            page = metrics.render(None, keeper_files.Status(), None, self.now, deadlines=stored)
+            page = metrics.render(None, keeper_config.status(), None, self.now, deadlines=stored)
             alerts = [(subject, fix.replace('\\"', '"')) for subject, fix in _ALERT.findall(page)]
             for subject, fix in alerts:
                 assert any(subject in each and fix in each for each in member.advisories)

@@ -11,7 +11,7 @@ from backup.catalog.owner import FolderOwner, RetentionOptions
 from backup.catalog.write_access import Claimant
 from backup.continuity import expiry, forks, left_out, promise, vanished
 from backup.continuity.assessment import Stored, assess
-from backup.keeper_status import Status
+from backup.keeper_status import Losses
 from backup.pitr import choice
 from backup.pitr.archive import Place
 from backup.pitr.recovery_points import RebuildPlan, RecoveryPoints
@@ -237,17 +237,19 @@ def test_loss_is_reported_unless_the_stores_expiry_rule_explains_it(
         times = {each.id: each.taken_at for each in backups}
         return assess(Stored("here", listed(*backups, times=times, listed_at=now)), claimant, 7)
 
-    lost = vanished.find_copies(read(new, old), read(new), config)
+    lost = vanished.find_copies(read(new, old), read(new), config.backups)
     assert lost == ({old.id} if reported else set())
     other = replace(config, retention="last=9").claimant
-    assert not vanished.find_copies(read(new, old, claimant=other), read(new), config)
+    assert not vanished.find_copies(read(new, old, claimant=other), read(new), config.backups)
 
 
 @pytest.mark.parametrize(("age", "count"), [(60.0, 3), (vanished.REPORTED + 1, 1)])
 def test_vanished_copies_add_up_while_they_are_reported(age, count):
     found = assessed(listed(base(10), listed_at=10.0**7))
-    status = Status(vanished_copies=2, vanished_segments=2, vanished_at=10.0**7 - age)
-    after = vanished.update(status, None, found, keeper_config.build(), {base(10).id, "gone"})
+    losses = Losses(vanished_copies=2, vanished_segments=2, vanished_at=10.0**7 - age)
+    after = vanished.update(
+        losses, None, found, keeper_config.build().backups, {base(10).id, "gone"}
+    )
     assert (after.vanished_copies, after.vanished_segments) == (count, count - 1)
 
 

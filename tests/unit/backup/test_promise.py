@@ -76,7 +76,7 @@ def test_check_reads_a_bounded_amount_and_at_least_one_segment():
 def test_only_segments_within_their_retention_vanish(listed, retention, count):
     known = {each.last: each.ended for each in (A, B, C)}
     config = keeper_config.build(archive_retention=retention)
-    assert vanished.count_segments(known, listed, config, 100.0) == count
+    assert vanished.count_segments(known, listed, config.backups, 100.0) == count
 
 
 DOUBTED = replace(base(25), damage="wrong")

@@ -64,7 +64,7 @@ def test_backup_without_a_recorded_hash_is_compared_with_the_members(tmp_path, m
     manifest = memory_store.add(memory_store.Store(), 0, 10, size=8 << 30, cluster_id=7)
     config = keeper_config.build(folder=tmp_path)
     worker.verify_backup(config, manifest)
-    assert compared == [(config.local, 10)]
+    assert compared == [(config.connection.local, 10)]
     assert worker.copy_hashes.estimate_timeout([manifest]) > 8192 / 3  # MiB/s on a busy host
 
 

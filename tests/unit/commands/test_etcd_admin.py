@@ -134,7 +134,7 @@ def test_missing_remote_gives_the_same_error_as_the_action(
     mine = Backups(fake_unit.create(tmp_path), chosen, "here")
     with pytest.raises(errors.BackupError) as refused:
         mine.build_operations().recovery_points()
-    config = replace(mine._keeper_config(), secrets=str(keeper_files.SECRETS))
+    config = replace(mine._keeper_config(mine.folder), secrets=str(keeper_files.SECRETS))
     keeper_files.INPUTS.write(keeper_config.inputs(config))
     with pytest.raises(errors.BackupError) as from_admin:
         admin_host.AdminHost(AdminConfig(())).backups().recovery_points()

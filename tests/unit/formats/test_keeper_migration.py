@@ -16,6 +16,7 @@ from hook.lifecycle import removal
 from hook.migration import keeper_inputs
 from machine import files, processes
 from support import state_files
+from support.any_record import replace
 from unit.formats.stored_samples import SAMPLES, assert_kept, load, migrate, rewrite, samples
 
 SAMPLE_OF = {
@@ -68,7 +69,7 @@ def test_every_stored_value_is_migrated(path, tmp_path, monkeypatch):
 
     config = {RENAMED.get(key, key): value for key, value in load(old.pop("keeper.json")).items()}
     config.pop("mark", None)  # It only said that another file had changed.
-    assert_kept(config, inputs["optional_config"])
+    assert_kept(config, load(INPUTS.path)["config"])
     if "maintenance.json" in old:
         stored = load(old.pop("maintenance.json"))
         paused = stored.pop("paused", False)
@@ -162,9 +163,9 @@ def test_damaged_keys_never_allow_unsigned_backups(machine, tmp_path):
     (tmp_path / "backup-keys.json").write_text("[{")
     keeper_inputs.merge_keeper_files()
     assert SECRETS.load().remote
-    config = msgspec.structs.replace(INPUTS.load().config, secrets=str(SECRETS))
+    config = replace(INPUTS.load().config, secrets=str(SECRETS))
     with pytest.raises(keeper_files.RemoteError):
-        config.signing_keys()
+        config.storage.signing_keys()
 
 
 def test_damaged_inputs_do_not_cost_the_secrets(machine):

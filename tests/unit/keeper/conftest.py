@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 def store(monkeypatch: pytest.MonkeyPatch) -> memory_store.Store:
     """Return the in-memory remote."""
     made = memory_store.Store()
-    monkeypatch.setattr(keeper_files.Config, "root", lambda _: made)
+    monkeypatch.setattr(keeper_files.Storage, "root", lambda _: made)
     return made
 
 

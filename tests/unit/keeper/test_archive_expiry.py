@@ -56,8 +56,8 @@ def bucket(request, monkeypatch, tmp_path) -> Bucket:
     made = Bucket(request.param)
     for clock in ("time", "monotonic"):
         monkeypatch.setattr(time, clock, lambda: made.now)
-    monkeypatch.setattr(keeper_files.Config, "root", lambda _: made)
-    monkeypatch.setattr(keeper_files.Config, "signing_keys", lambda _: KEYS)
+    monkeypatch.setattr(keeper_files.Storage, "root", lambda _: made)
+    monkeypatch.setattr(keeper_files.Storage, "signing_keys", lambda _: KEYS)
     monkeypatch.setattr(keeper_status.FILE, "path", tmp_path / "status.json")
     return made
 

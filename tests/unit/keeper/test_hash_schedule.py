@@ -68,7 +68,9 @@ def test_unchecked_start_is_compared_until_confirmed(tmp_path, now, monkeypatch)
     share_backup(now[0])  # Another unit's clock cannot show that its backup followed the start.
     for _ in range(2):
         assert dog._hash_due(MEMBERS, 0)
-        dog._compare_hashes(keeper_config.build(), MEMBERS, 7)
+        dog._compare_hashes(
+            keeper_config.build().connection, keeper_config.build().workspace, MEMBERS, 7
+        )
         assert not dog._hash_due(MEMBERS, 0)
         now[0] += 61
     assert not dog._hash_due(MEMBERS, 0)
@@ -101,7 +103,13 @@ def test_copy_is_checked_only_when_all_voters_are_equal(tmp_path, now, monkeypat
     monkeypatch.setattr(worker, "check_member", lambda *_, **__: next(verdicts))
     for _ in range(2):
         assert dog._copy_check_due(root, running)
-        dog._compare_hashes(keeper_config.build(folder=tmp_path), running, 7, with_all=True)
+        dog._compare_hashes(
+            keeper_config.build(folder=tmp_path).connection,
+            keeper_config.build(folder=tmp_path).workspace,
+            running,
+            7,
+            with_all=True,
+        )
         assert not dog._copy_check_due(root, running)
         now[0] += 61
     dog._copy.notice_transfer(root, page)

@@ -5,8 +5,10 @@ from __future__ import annotations
 import pytest
 
 from backup import keeper_files, keeper_status
+from backup.keeper_status import Status
 from backup.remote import settings as remote_settings
 from keeper import systemd_unit
+from machine import codec
 from support import keeper_config
 from support.any_record import replace
 
@@ -14,7 +16,7 @@ NOW = 1_795_000_000.0
 HEALTHY = keeper_config.healthy_status(NOW)
 
 
-def changed(**changes) -> keeper_files.Status:
+def changed(**changes) -> Status:
     return replace(HEALTHY, **changes)
 
 
@@ -61,7 +63,7 @@ def test_status_round_trips(tmp_path):
 def test_unreadable_status_is_empty(tmp_path, text):
     if text is not None:
         (tmp_path / "status.json").write_text(text)
-    assert keeper_status.FILE.at(tmp_path / "status.json").read() == keeper_files.Status()
+    assert keeper_status.FILE.at(tmp_path / "status.json").read() == keeper_config.status()
 
 
 @pytest.mark.parametrize(
@@ -81,13 +83,13 @@ def test_unresponsive_keeper_is_not_reported_as_off(
     config = keeper_config.build(interval=interval)
     keeper_files.INPUTS.write(keeper_config.inputs(config))
     if role:
-        keeper_status.FILE.path.write_text(keeper_files.Status(at=1.0, role=role).to_json())
+        keeper_status.FILE.path.write_text(keeper_config.status(at=1.0, role=role).to_json())
     message = keeper_files.unresponsive_message(keeper_files.INPUTS.path.stat().st_mtime + later)
     assert message.startswith("Backups are not taken") is reported
 
 
 def test_missing_backup_is_mentioned():
-    assert keeper_files.Status().summary(NOW) == "Backups are off"
+    assert keeper_config.status().summary(NOW) == "Backups are off"
     assert changed(newest="", error="full").summary(NOW) == "No backup yet: full"
 
 
@@ -169,3 +171,10 @@ def test_config_accepts_ca_from_before_1970():
     begins = {"server-authority": -62135596800.0}  # Go's zero time, for a date that was not set
     config = keeper_config.build(certificates_from=begins)
     assert keeper_files.Config.from_json(config.to_json()) == config
+
+
+@pytest.mark.parametrize("kind", [keeper_files.Config, keeper_status.Status])
+def test_no_two_parts_share_a_stored_key(kind):
+    parts = codec.list_parts(kind)
+    names = [name for top in kind.__struct_fields__ for name in parts.get(top, (top,))]
+    assert len(names) == len(set(names))

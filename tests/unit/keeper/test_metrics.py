@@ -13,7 +13,6 @@ import threading
 import pytest
 import yaml
 
-from backup import keeper_files
 from backup.archiver_status import ArchiverStatus
 from cluster.model.view import Fault
 from keeper import exporter, metrics
@@ -30,7 +29,7 @@ CONFIG = keeper_config.build(
     certificates_from={"peer": NOW - 60 * 86400, "server": NOW - 9 * 86400},
 )
 STATUS = keeper_config.healthy_status(NOW, count=4, unchanged_at=NOW - 60, checked_at=NOW - 9)
-HEAD = STATUS.revision
+HEAD = STATUS.scheduler.revision
 SEEN = metrics.EtcdMetrics("etcd_server_has_leader 1\n", 3, 1, {"CORRUPT": 0, "NOSPACE": 2})
 
 
@@ -79,7 +78,7 @@ def test_unsaved_writes_count_the_archive(archive, seconds, revisions):
 
 
 @pytest.mark.parametrize(
-    "changes", [{"status": keeper_files.Status()}, {"config": replace(CONFIG, remote="")}]
+    "changes", [{"status": keeper_config.status()}, {"config": replace(CONFIG, remote="")}]
 )
 def test_nothing_is_saved_without_a_backup(changes):
     found = page(**changes, archived=ArchiverStatus(at=NOW))
@@ -89,7 +88,7 @@ def test_nothing_is_saved_without_a_backup(changes):
 
 @pytest.mark.parametrize("name", ["etcd_backup_revision_lag", "etcd_charm_unsaved_revisions"])
 def test_count_of_revisions_is_never_negative_or_guessed(name):
-    assert page(status=replace(STATUS, newest_revision=STATUS.revision + 59))[name] == 0
+    assert page(status=replace(STATUS, newest_revision=STATUS.scheduler.revision + 59))[name] == 0
     assert name not in page(status=replace(STATUS, revision=0))
     assert name not in page(status=replace(STATUS, role="blind"))
 
@@ -111,11 +110,11 @@ def test_no_member_metrics_before_first_poll():
 def test_free_space_is_exported_without_etcd():
     lines = metrics.render(CONFIG, STATUS, None, NOW, free=5).splitlines()
     assert "etcd_charm_disk_free_bytes 5" in lines
-    assert CONFIG.free_bytes
+    assert CONFIG.workspace.free_bytes
 
 
 def test_age_metrics_are_infinite_without_backups():
-    found = page(status=keeper_files.Status(role="holder", interval=3600.0))
+    found = page(status=keeper_config.status(role="holder", interval=3600.0))
     for name in ("age_seconds", "exposed_seconds", "revision_lag", "proven_age_seconds"):
         assert found[f"etcd_backup_{name}"] == math.inf
 
@@ -143,7 +142,7 @@ def test_error_labels_are_escaped():
 
 
 def test_unconfigured_keeper_reports_etcd_down():
-    found = page(None, keeper_files.Status(), None)
+    found = page(None, keeper_config.status(), None)
     assert {name: value for name, value in found.items() if "fault" not in name} == {
         "etcd_charm_member_up": 0,
         "etcd_charm_member_closed": 0,
@@ -174,9 +173,9 @@ def test_every_family_has_help_and_type():
 
 
 def test_reason_is_exported_as_label():
-    text = metrics.render(None, keeper_files.Status(), None, NOW, reason="quorum-lost")
+    text = metrics.render(None, keeper_config.status(), None, NOW, reason="quorum-lost")
     assert 'etcd_charm_status{reason="quorum-lost"} 1' in text
-    assert "etcd_charm_status" not in metrics.render(None, keeper_files.Status(), None, NOW)
+    assert "etcd_charm_status" not in metrics.render(None, keeper_config.status(), None, NOW)
 
 
 def test_archive_verification_age_starts_at_second_backup_revision(scheduled):

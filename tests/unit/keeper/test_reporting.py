@@ -82,6 +82,6 @@ def test_archiver_exit_does_not_report_outdated_lag(monkeypatch):
         at=time.time() - 3600, waiting_since=1.0, error="no quorum"
     )
     archiver_status.FILE.path.write_text(old.to_json())
-    supervisor = crash_archiver(monkeypatch, 1)
-    assert supervisor.status_message(time.time()) == ""
+    crash_archiver(monkeypatch, 1)
+    assert archiver_status.FILE.read().problem_message(time.time()) == ""
     assert "no quorum" not in archiver_status.FILE.read().error

@@ -175,3 +175,19 @@ def test_fields_can_be_renamed_or_left_out():
     assert holder.read({**stored, "owner": "other"}, owner="me") == Holder((Point(7),), "me")
     with pytest.raises(InputError, match="field old is invalid"):
         holder.read({"old": 7}, owner="me")
+
+
+class Marker(msgspec.Struct, frozen=True):
+    label: str
+    point: Point
+
+
+def test_flat_record_stores_its_parts_in_one_object():
+    flat = codec.Codec(Marker, {"y": codec.Form(maximum=9)}, names={"x": "left"}, flat=True)
+    stored = {"label": "a", "left": 7, "y": 8}
+    assert json.loads(flat.to_json(Marker("a", Point(7, 8)))) == stored
+    assert flat.read(stored) == Marker("a", Point(7, 8))
+    assert flat.read({"label": "a", "left": 7}) == Marker("a", Point(7))
+    for raw in ({"label": "a"}, stored | {"y": 10}, stored | {"left": "7"}):
+        with pytest.raises(InputError, match=r"field (left|y) is"):
+            flat.read(raw)

@@ -12,7 +12,6 @@ import pytest
 import yaml
 from ops import testing
 
-from backup import keeper_files
 from keeper import metrics
 from keeper.monitor import Reachability
 from relations import cos
@@ -103,7 +102,7 @@ def test_rules_select_only_this_application():
 
 def test_rules_and_dashboard_use_real_metrics():
     config = keeper_config.build(interval=60.0, copy="x", certificates={"peer": 1.0})
-    status = keeper_files.Status(error="x", verification_error="y")
+    status = keeper_config.status(error="x", verification_error="y")
     seen = metrics.EtcdMetrics(
         'etcd_server_version{server_version="3.5.16"} 1', 1, 0, {"NOSPACE": 0}
     )

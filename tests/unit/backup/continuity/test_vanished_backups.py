@@ -42,7 +42,7 @@ def read(*backups, retention="last=2", memory=None, **fields):
 
 def update(before, now, copies=(), **status):
     previous = keeper_config.healthy_status(NOW, **status)
-    return vanished.update(previous, before, now, configure(), copies)
+    return vanished.update(previous.losses, before, now, configure().backups, copies)
 
 
 def test_loss_is_reported_unless_retention_explains_it():
@@ -121,17 +121,19 @@ def test_expiry_rule_explains_only_the_loss_of_the_oldest_backups(gone, left, re
     before, now = (
         read(*map(aged, sorted(days)), retention="none") for days in (gone + left, left)
     )
-    assert bool(vanished.find_copies(before, now, configure("none"))) == reported
+    assert bool(vanished.find_copies(before, now, configure("none").backups)) == reported
 
 
 @pytest.mark.parametrize(("hours", "count"), [(23, 1), (25, 0)])
 def test_expiry_rule_may_take_day_old_segments_if_retention_keeps_all(hours, count):
     known = {20: NOW - hours * 3600}
-    assert vanished.count_segments(known, [], configure(archive_retention=0.0), NOW) == count
+    assert (
+        vanished.count_segments(known, [], configure(archive_retention=0.0).backups, NOW) == count
+    )
 
 
 @pytest.mark.parametrize(("limit", "count"), [(100, 1), (4, 0)])
 def test_segment_that_expired_by_number_is_not_lost(monkeypatch, limit, count):
     monkeypatch.setattr(pruning, "MAX_SEGMENTS", limit)
     left = [segment(n, n + 9) for n in (21, 31, 41)]
-    assert vanished.count_segments({20: 20.0}, left, configure(), 100.0) == count
+    assert vanished.count_segments({20: 20.0}, left, configure().backups, 100.0) == count

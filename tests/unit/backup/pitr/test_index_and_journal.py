@@ -178,9 +178,9 @@ def test_cached_listing_shows_foreign_changes_after_its_lifetime(site, monkeypat
 def test_standby_follows_the_copy_without_listings(site, tmp_path, monkeypatch):
     second = Store()
     monkeypatch.setattr(journal, "listing_lifetime", lambda _: 86400.0)
-    monkeypatch.setattr(keeper_files.Config, "root", lambda _: site.store)
-    monkeypatch.setattr(keeper_files.Config, "copy_root", lambda _: second)
-    monkeypatch.setattr(keeper_files.Config, "signing_keys", lambda _: KEYS)
+    monkeypatch.setattr(keeper_files.Storage, "root", lambda _: site.store)
+    monkeypatch.setattr(keeper_files.Storage, "copy_root", lambda _: second)
+    monkeypatch.setattr(keeper_files.Storage, "signing_keys", lambda _: KEYS)
     memory_store.add(site.store, 1, 1, KEYS)
     config = keeper_config.build(
         folder=tmp_path, interval=60.0, copy="far", export_fingerprint="x"

@@ -269,7 +269,7 @@ def test_secondary_is_used_if_it_has_backup(tmp_path, monkeypatch, copied):
 
 def test_unreadable_secret_keeps_secondary_remote(tmp_path, monkeypatch):
     told: list[object] = []
-    monkeypatch.setattr(Backups, "_keeper_config", lambda _: keeper_config.build())
+    monkeypatch.setattr(Backups, "_keeper_config", lambda *_: keeper_config.build())
     monkeypatch.setattr(related_remote.FILE, "path", tmp_path / "related")
     monkeypatch.setattr(systemd_unit, "ensure", lambda *given: told.append(given[-1]))
     before = remote_settings.from_config("far:etcd", "[far]\ntype = sftp\n")
@@ -300,7 +300,7 @@ def test_previous_remote_is_kept_if_new_one_is_unusable(
     """Backups continue, and only a transient error is retried every minute."""
     told: list[object] = []
     monkeypatch.setattr(related_remote.FILE, "path", tmp_path / "related")
-    monkeypatch.setattr(Backups, "_keeper_config", lambda _: keeper_config.build())
+    monkeypatch.setattr(Backups, "_keeper_config", lambda *_: keeper_config.build())
     monkeypatch.setattr(systemd_unit, "ensure", lambda *given: told.append(given[2]))
     before = remote_settings.from_config("vault:etcd", "[vault]\ntype = sftp\n")
     keeper_files.update(keeper_files.SECRETS, remote=before)

@@ -89,8 +89,10 @@ def test_keeper_and_commands_act_as_the_restored_application(app):
     commands, config = app.configure().build_operations(), app.keeper.config
     assert commands.keys == app.keeper.keys == app.peers.keys
     assert commands.claimant == config.claimant and config.claimant.continues == "7"
-    assert commands.about.highest_revision == config.highest_revision == 1000
-    assert config.interval and config.archive_interval and app.probes == ["near:etcd"]
+    assert commands.about.highest_revision == config.lineage.highest_revision == 1000
+    assert (
+        config.backups.interval and config.backups.archive_interval and app.probes == ["near:etcd"]
+    )
 
 
 def test_refused_retention_lets_nothing_expire(app):
@@ -115,14 +117,14 @@ def test_copies_stay_encrypted_while_the_passphrase_cannot_be_dropped(app, monke
 def test_standby_neither_backs_up_nor_tests_the_remote(app):
     app.peers.record, app.peers.role = None, RoleRecord(primary="here")
     app.configure(standby=True)
-    assert not app.keeper.config.interval and app.probes == []
+    assert not app.keeper.config.backups.interval and app.probes == []
 
 
 def test_keeper_knows_of_a_takeover(app):
     takeover = Takeover(TakeoverPhase.JOINING, 7, "3.5", ())
     app.peers.record = Generation(1, "t", Source.TAKEOVER, (), takeover=takeover)
     app.configure()
-    assert app.keeper.config.takeover
+    assert app.keeper.config.lineage.takeover
 
 
 def test_drill_writes_no_test_object_to_another_applications_folder(app):

@@ -51,7 +51,7 @@ class Member:
         keeper_config.write_secrets(folder, keys=KEYS)
         memory_store.add(self.store, 1, 10, KEYS)
         for owner, name, fake in (
-            (keeper_files.Config, "root", lambda _: self.store),
+            (keeper_files.Storage, "root", lambda _: self.store),
             (keeper_files, "OUTBOX", folder / "outbox"),
             (rclone, "Remote", lambda _: self.store),
             (service, "state", lambda: Service.RUNNING if self.running else Service.STOPPED),
@@ -189,6 +189,6 @@ def test_replaced_cluster_waits_in_the_outbox_while_the_store_is_down(member):
 
 @pytest.mark.parametrize("cause", ["denied", "foreign", "off"])
 def test_replaced_cluster_is_not_archived_without_the_right_to(member, cause):
-    keeper_status.FILE.write(keeper_status.Status(write_denial="denied" * (cause == "denied")))
+    keeper_status.FILE.write(keeper_config.status(write_denial="denied" * (cause == "denied")))
     member.stamp = FOREIGN if cause == "foreign" else STAMP
     assert member.replace(interval=0.0 if cause == "off" else 60.0) == []

@@ -244,7 +244,7 @@ def test_multiline_retention_reaches_keeper():
     """A bundle with `backup-retention: |` produces a value with newlines."""
     found = strict_options.parse({**DEFAULTS, "backup-retention": "last=24\nage=90d\n"})
     config = keeper_config.build(retention=found.backup_retention)
-    assert keeper_files.Config.from_json(config.to_json()).retention == "last=24 age=90d"
+    assert keeper_files.Config.from_json(config.to_json()).backups.retention == "last=24 age=90d"
 
 
 def test_lease_checkpoints_change_fingerprint_only_when_on():

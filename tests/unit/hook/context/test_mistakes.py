@@ -248,9 +248,11 @@ def test_refused_remote_leaves_the_keeper_and_the_commands_as_they_were(configur
         assert "still go to the previous remote" in problems and "hunter2" not in problems
         assert keeper_files.SECRETS.read() == before, mistake
         config = keeper_files.read_config()
-        assert (config.folder, config.unavailable_reason, config.retention) == (
-            *("prod", "", "last=99"),
-        )
+        assert (
+            config.storage.folder,
+            config.storage.unavailable_reason,
+            config.backups.retention,
+        ) == (*("prod", "", "last=99"),)
         assert (backups.remote().settings, backups.folder) == (before.remote, "prod")
         assert backups.secondary_remote().settings == before.copy
 

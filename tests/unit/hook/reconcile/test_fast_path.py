@@ -26,7 +26,7 @@ from hook.unit_status import UnitStatus
 from keeper import reporting
 from keeper.maintenance import store as maintenance_store
 from machine import apt, juju_exec
-from support import state_files
+from support import keeper_config, state_files
 from support.any_record import replace
 from tls import certificate, pem_files
 
@@ -171,7 +171,7 @@ def test_malformed_idle_record_needs_reconcile(unit, text):
 
 
 def test_failing_backups_need_reconcile(unit, monkeypatch, tmp_path):
-    status = keeper_files.Status(role="worker", interval=30, error="no room", failures=3)
+    status = keeper_config.status(role="worker", interval=30, error="no room", failures=3)
     state_files.store(monkeypatch, tmp_path, keeper_status.FILE, status)
     assert fast_path.status_if_unchanged() == ""
 
@@ -194,7 +194,7 @@ def test_idle_status_shows_current_and_saved_advisories(unit, monkeypatch, tmp_p
 
     saved = (Advisory(Topic.NO_EFFECT, "a slip"),)
     UnitStatus("healthy", "active", MESSAGE, saved).save()
-    status = keeper_files.Status(local_error="no room", local_stuck=True)
+    status = keeper_config.status(local_error="no room", local_stuck=True)
     state_files.store(monkeypatch, tmp_path, keeper_status.FILE, status)
     assert run_hook().endswith("no room; for 1 more, run `juju run etcd/0 health`")
     keeper_status.FILE.remove()

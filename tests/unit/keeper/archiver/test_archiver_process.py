@@ -8,7 +8,6 @@ import time
 from typing import TYPE_CHECKING, Any
 
 import pytest
-from msgspec import structs
 
 import errors
 from backup import worker
@@ -27,6 +26,7 @@ from keeper.archiver import process as archiver_process
 from keeper.archiver.process import Archiver
 from keeper.archiver.start import Base
 from support import keeper_config, memory_store, stored_segments
+from support.any_record import replace
 from support.watch_messages import put, response
 
 if TYPE_CHECKING:
@@ -402,7 +402,7 @@ def test_large_backlog_is_left_to_a_backup(archiving, monkeypatch):
     ("idle_for", "export", "interval"), [(600, "", 60), (4000, "", 300), (4000, "export", 60)]
 )
 def test_quiet_cluster_without_standby_uploads_less_often(archiving, idle_for, export, interval):
-    archiving._config = structs.replace(archiving._config, export_fingerprint=export)
+    archiving._config = replace(archiving._config, export_fingerprint=export)
     archiving._choose_start()
     writer, now = archiving._open_segment(), time.monotonic()
     archiving._advance(caught_up=True, checked_at=now + 60, changed_at=now - idle_for)

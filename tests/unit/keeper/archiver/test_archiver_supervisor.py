@@ -21,7 +21,9 @@ def prune_week(store: memory_store.Store, folder: pathlib.Path) -> list[int]:
     """Prune to one week of changes, and return the remaining revisions."""
     config = keeper_config.build(folder=folder, archive_retention=7 * DAY)
     stored = Stored("here", memory_store.folder(store).read(), has_keys=False)
-    ArchivePruner(folder / "uploads").prune(config, assess(stored, config.claimant, 7), store)
+    ArchivePruner(folder / "uploads").prune(
+        config.storage, assess(stored, config.claimant, 7), store
+    )
     return [segment.first for segment in archive.Archive(store, "here").list_segments()]  # type: ignore[arg-type]
 
 

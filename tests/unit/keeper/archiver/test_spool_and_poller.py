@@ -165,7 +165,7 @@ def test_segment_header_stays_small_after_outage():
 )
 def test_status_is_summarised_for_health(status, words):
     reported = archiver_status.ArchiverStatus(at=100.0, interval=1.0, **status)
-    assert re.search(words, reported.summary(100.0, Status(newest="backup")))
+    assert re.search(words, reported.summary(100.0, keeper_config.status(newest="backup")))
     assert reported.summary(time.time(), Status()) == "" and reported.problem_message(100.0) == ""
 
 
@@ -194,11 +194,11 @@ def test_crashing_archiver_is_reported(tmp_path, monkeypatch):
 
 def test_keeper_uploads_spool_of_stopped_archiver(tmp_path, monkeypatch):
     remote, config = memory_store.Store(), keeper_config.build()
-    monkeypatch.setattr(type(config), "root", lambda _: remote)
+    monkeypatch.setattr(type(config.storage), "root", lambda _: remote)
     add(spool.Spool(tmp_path / "archive", Store()), segment(1, 10), segment(11, 20))
     keeper = ArchiverSupervisor(tmp_path / "archive.json")
 
-    keeper.upload_leftovers(config)
+    keeper.upload_leftovers(config.storage)
 
     keeper._outbox._task.wait()
     assert [each.last for each in archive.Archive(remote, "here").list_segments()] == [10, 20]

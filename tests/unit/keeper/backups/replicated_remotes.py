@@ -24,8 +24,8 @@ class Copied:
 
     def __init__(self, folder: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
         self.first, self.second = memory_store.Store(), memory_store.Store()
-        monkeypatch.setattr(keeper_files.Config, "root", lambda _: self.first)
-        monkeypatch.setattr(keeper_files.Config, "copy_root", lambda _: self.second)
+        monkeypatch.setattr(keeper_files.Storage, "root", lambda _: self.first)
+        monkeypatch.setattr(keeper_files.Storage, "copy_root", lambda _: self.second)
         self.folder = folder
         self.copying = Replicator(folder / "copies")
 

@@ -45,7 +45,7 @@ def test_pruning_keeps_older_segments_after_base_backup_is_deleted(store, tmp_pa
     config, outdated = keeper_config.build(archive_retention=DAY), assess_folder(store)
     memory_store.folder(store).delete(deleted)
     with pytest.raises(RemoteError, match="no longer exists"):
-        ArchivePruner(tmp_path / "uploads").prune(config, outdated, store)
+        ArchivePruner(tmp_path / "uploads").prune(config.storage, outdated, store)
     recorded = archive.Archive(store, "here").list_segments()
     found = RecoveryPoints(memory_store.folder(store).read(), recorded)
     assert len(found.plan_rebuild(30).segments) == 2
@@ -60,7 +60,7 @@ def test_pruning_reports_restorable_window(scheduled, monkeypatch, second, days)
     started = types.SimpleNamespace(stdin=io.BytesIO(), poll=lambda: None)
     monkeypatch.setattr(processes, "start", lambda *_, **__: started)
     status, now = scheduled.prune(archive_interval=1.0), scheduled.now
-    assert round((now - status.window_since) / DAY) == days
+    assert round((now - status.archive.window_since) / DAY) == days
     archived = archiver_status.ArchiverStatus(at=now)
     assert "without a gap" in archived.summary(now, status)
     page = metrics.render(scheduled.config, status, None, now, archived=archived)

@@ -12,6 +12,7 @@ from backup.catalog import pins
 from backup.catalog.owner import FolderOwner
 from backup.catalog.repository import Catalog
 from backup.catalog.signing import Keys
+from backup.keeper_status import CopyStatus
 from backup.pitr.pruning import Pruning
 from backup.remote import error_map
 from backup.remote.error_map import RemoteError
@@ -27,7 +28,6 @@ from keeper.archiver.outbox import Outbox
 from keeper.backups import copy_policy, verifier
 from keeper.backups.copy_policy import Rounds
 from keeper.backups.replicator import Replicator
-from keeper.backups.status import CopyStatus
 from support import keeper_config, memory_store, state_files
 from support.any_record import replace
 from support.scheduled_unit import INTERVAL, KEYS, Owner, build_copy_job
@@ -94,7 +94,7 @@ def test_denied_keeper_stops_all_work(unit, has_owner_file):
         unit.store.delete("here/snapshots/owner.json")
     before = dict(unit.store.objects)
     unit.now += INTERVAL
-    assert unit.advance(1).write_denial
+    assert unit.advance(1).folder.write_denial
     unit.uploads = 0
     unit.reach(200)
     assert unit.store.objects == before and not status.exists()
@@ -119,7 +119,7 @@ def test_unit_that_loses_the_election_only_uploads_its_leftovers(unit):
 
 def test_cluster_that_went_back_between_two_listings_is_not_backed_up(unit):
     memory_store.add(unit.store, 0, 300, KEYS)
-    assert unit.reach(200).write_denial
+    assert unit.reach(200).folder.write_denial
     assert unit.revisions() == [300, 100] and not unit.archivers
 
 
@@ -131,7 +131,7 @@ def test_changed_users_are_backed_up_without_a_write(unit, monkeypatch):
 
 def test_new_folder_gets_the_next_backup(unit):
     taken_for = []
-    unit.member.back_up = lambda config, *_: taken_for.append(config.folder) or unit.take()
+    unit.member.back_up = lambda config, *_: taken_for.append(config.storage.folder) or unit.take()
     unit.reconfigure(folder="there")
     unit.advance(1)
     assert taken_for == ["there"] and "there/snapshots/owner.json" in unit.store.objects
@@ -143,7 +143,7 @@ def test_base_of_the_archive_outlasts_retention_on_both_remotes(unit):
     line.until = unit.now
     line.add(500)
     unit.reconfigure(retention="last=1", archive_retention=86400.0)
-    unit.keeper._pruner.forget_listing()
+    unit.keeper._archive._pruner.forget_listing()
     for revision in (200, 300, 400):
         unit.reach(revision)
     assert unit.revisions() == [400, 100] and base.id in unit.jobs[-1].needed
@@ -163,10 +163,10 @@ def test_inconclusive_verification_does_not_clear_a_failure(unit):
     unit.reconfigure(verify_every=1, archive_interval=0.0)
     unit.take = lambda: memory_store.add(unit.store, 0, unit.etcd.written, KEYS, verified_at=None)
     unit.refusal = VerificationError("its hash differs")
-    assert unit.reach(200).verification_error
+    assert unit.reach(200).verification.verification_error
     unit.refusal = InconclusiveError("it was killed")
     status = unit.reach(300)
-    assert status.inconclusive_error and status.verification_error
+    assert status.verification.inconclusive_error and status.verification.verification_error
 
 
 def test_backup_that_differs_from_the_members_fails_verification(store, tmp_path, monkeypatch):
@@ -207,9 +207,9 @@ def test_data_that_blocks_clients_is_not_served(tmp_path):
     config = keeper_config.build(folder=tmp_path)
     root = DataRoot(tmp_path, owner=None)
     root.create_current(Stamp("new", 2, None), closed=True)
-    assert host.EtcdAccess().served_token(config) is None
+    assert host.EtcdAccess().served_token(config.workspace) is None
     root.unblock_clients()
-    assert host.EtcdAccess().served_token(config) == "new"
+    assert host.EtcdAccess().served_token(config.workspace) == "new"
 
 
 def test_restored_cluster_is_backed_up_as_itself(unit):
@@ -217,7 +217,7 @@ def test_restored_cluster_is_backed_up_as_itself(unit):
     status.cluster_id = 8
     unit.etcd.status = lambda _: status
     unit.take = lambda: memory_store.add(unit.store, 0, unit.etcd.written, KEYS, cluster_id=8)
-    assert unit.reach(5000).newest_revision == 5000
+    assert unit.reach(5000).backups.newest_revision == 5000
     assert memory_store.folder(unit.store).read().owner.cluster_id == "8"
 
 
@@ -236,7 +236,7 @@ def test_unit_that_cannot_see_the_backups_lets_another_be_elected(unit):
     resigned = []
     unit.etcd.resign = lambda: resigned.append(True)
     unit.store.objects.clear()
-    assert unit.reach(200).write_denial and resigned
+    assert unit.reach(200).folder.write_denial and resigned
 
 
 def test_forged_segment_keeps_no_backup_from_expiring(unit):
@@ -246,7 +246,7 @@ def test_forged_segment_keeps_no_backup_from_expiring(unit):
     line.keys, line.last = KEYS, 400
     line.add(410)
     unit.reconfigure(retention="last=1", archive_retention=86400.0)
-    unit.keeper._pruner.forget_listing()
+    unit.keeper._archive._pruner.forget_listing()
     unit.reach(400)
     assert unit.revisions() == [400]
 
@@ -267,7 +267,7 @@ def test_failed_backup_is_replaced_even_if_its_damage_cannot_be_recorded(unit, m
 def test_proposed_restore_holds_back_pruning(tmp_path):
     config = keeper_config.build(folder=tmp_path)
     keeper_files.update(keeper_files.INPUTS, mode=Mode(operations=(Operation.RESTORE,)))
-    assert host.EtcdAccess().is_restoring(config)
+    assert host.EtcdAccess().is_restoring(config.workspace)
 
 
 @pytest.mark.parametrize("compare", [True, False])
@@ -293,7 +293,7 @@ def test_lower_revision_is_noticed_before_the_next_listing(unit):
     unit.keeper.step()
     unit.etcd.written = 50
     unit.keeper.step()
-    assert unit.keeper.status.write_denial and not unit.archivers
+    assert unit.keeper.status.folder.write_denial and not unit.archivers
 
 
 def test_folder_is_listed_again_just_before_a_backup(unit):
@@ -312,7 +312,7 @@ def test_denied_keeper_records_no_revert(unit):
     memory_store.add(unit.store, 1, 300, KEYS)
     before = dict(unit.store.objects)
     unit.now += INTERVAL
-    assert unit.reach(200).write_denial and unit.store.objects == before
+    assert unit.reach(200).folder.write_denial and unit.store.objects == before
 
 
 @pytest.mark.parametrize(

@@ -12,11 +12,11 @@ from backup.catalog.owner import Heartbeat
 from backup.catalog.pins import BackupPin
 from backup.catalog.write_access import Claimant
 from backup.continuity.assessment import Stored, assess
+from backup.keeper_status import Status
 from backup.remote.error_map import Kind, RemoteError
 from backup.remote.settings import RemoteSettings
 from keeper.backups.replicator import Replicator
 from support import memory_store
-from support.any_record import replace
 from support.memory_store import DAY
 from support.scheduled_unit import KEYS, Owner, build_copy_job
 
@@ -54,10 +54,10 @@ class Site(Owner):
         self.store, self.copy = ExpiringStore(), ExpiringStore()
         self.catalog = memory_store.folder(self.store, KEYS)
         self.replicator = Replicator(folder / "second" / "copies")
-        monkeypatch.setattr(keeper_files.Config, "copy_root", lambda _: self.copy)
+        monkeypatch.setattr(keeper_files.Storage, "copy_root", lambda _: self.copy)
         self.configure(retention="none")
 
-    def wait(self, days: float, writes: int = 1) -> keeper_files.Status:
+    def wait(self, days: float, writes: int = 1) -> Status:
         """Let time pass and objects expire. Then run the scheduler once."""
         self.now += days * DAY
         self.etcd.written += writes
@@ -83,18 +83,18 @@ def test_backups_and_copies_continue_for_a_year(site, settings, writes, may_dele
     site.configure(retention="last=2 monthly=12" if may_delete else "none")
     for _ in range(53):
         status = site.wait(7, writes)
-        assert not status.problem_message(site.now) and (may_delete or not status.vanished)
-        assert site.now - status.newest_at < DAY
+        assert not status.problem_message(site.now) and (may_delete or not status.losses.vanished)
+        assert site.now - status.backups.newest_at < DAY
         site.copy.expire()
         site.replicate()
         for store in (site.store, site.copy):
-            assert {OWNER, f"here/snapshots/{status.newest}.db"} <= store.objects.keys()
+            assert {OWNER, f"here/snapshots/{status.backups.newest}.db"} <= store.objects.keys()
 
 
 def test_idle_cluster_writes_an_expired_owner_file_again(site):
-    first = site.wait(0).newest
+    first = site.wait(0).backups.newest
     del site.store.objects[OWNER]
-    assert site.wait(0.1, writes=0).newest == first and OWNER in site.store.objects
+    assert site.wait(0.1, writes=0).backups.newest == first and OWNER in site.store.objects
 
 
 @pytest.mark.parametrize("settings", [BUCKET, crypt("same")], ids=["bucket", "crypt"])
@@ -106,8 +106,8 @@ def test_bucket_that_expired_while_the_cluster_was_off_is_refilled(site, setting
     site.start()
     status = site.wait(45)
     assert site.revisions() == [site.etcd.written] and not status.problem_message(site.now)
-    assert bool(status.vanished) is (retention != "none")
-    assert not site.wait(8).vanished
+    assert bool(status.losses.vanished) is (retention != "none")
+    assert not site.wait(8).losses.vanished
 
 
 @pytest.mark.parametrize(
@@ -118,7 +118,7 @@ def test_empty_folder_that_may_be_the_wrong_place_gets_nothing(site, before, aft
     site.wait(0)
     site.store.settings = after
     site.reconfigure(remote=after.fingerprint)
-    assert site.wait(45).mismatch == "missing" and not site.store.objects
+    assert site.wait(45).folder.mismatch == "missing" and not site.store.objects
 
 
 def test_share_that_is_unmounted_just_before_an_upload_is_noticed(site, monkeypatch):
@@ -126,24 +126,24 @@ def test_share_that_is_unmounted_just_before_an_upload_is_noticed(site, monkeypa
     take = site.take
     monkeypatch.setattr(site, "take", lambda: site.store.objects.clear() or take())
     site.wait(1)
-    assert site.wait(1).mismatch == "missing" and OWNER not in site.store.objects
+    assert site.wait(1).folder.mismatch == "missing" and OWNER not in site.store.objects
 
 
 def test_folder_that_stopped_release_1_1_is_used_again(site):
-    oldest, *_ = (site.wait(10).newest for _ in range(3))
+    oldest, *_ = (site.wait(10).backups.newest for _ in range(3))
     (memory,) = (site.folder / "folders").iterdir()
     memory.write_text(json.dumps({"oldest": oldest, "verified": True}))
     site.start()
-    assert not site.wait(11).mismatch and site.revisions()[0] == site.etcd.written
+    assert not site.wait(11).folder.mismatch and site.revisions()[0] == site.etcd.written
 
 
 def test_folder_of_the_first_release_gets_an_owner_and_a_signed_backup(site):
     """Its backups are unsigned, so they are never verified, and nothing else clears an error."""
     memory_store.add(site.store, 0, site.etcd.written, verified_at=None)
-    site.keeper.status = replace(site.keeper.status, verification_error="interrupted")
+    site.keeper._publisher.update("verification", verification_error="interrupted")
     status = site.wait(0, writes=0)
-    assert status.verified_id and not status.problem_message(site.now)
-    assert not any(site.wait(10).mismatch for _ in range(8)) and OWNER in site.store.objects
+    assert status.verification.verified_id and not status.problem_message(site.now)
+    assert not any(site.wait(10).folder.mismatch for _ in range(8)) and OWNER in site.store.objects
 
 
 def test_previous_owner_does_not_regain_its_folder_when_the_owner_file_expires(site):
@@ -155,7 +155,7 @@ def test_previous_owner_does_not_regain_its_folder_when_the_owner_file_expires(s
 
 def test_pin_outlives_its_backup_and_keeps_the_copy(site):
     site.configure(retention="last=1")
-    pinned = site.wait(0).newest
+    pinned = site.wait(0).backups.newest
     site.catalog.pin(pinned, BackupPin("audit", "etcd/0", site.now))
     site.store.times[f"here/snapshots/{pinned}.pin.json"] -= DAY  # Objects expire in any order.
     for days in (0, 10, 10, 9.5):
@@ -169,7 +169,7 @@ def test_pin_outlives_its_backup_and_keeps_the_copy(site):
 
 
 def test_pin_is_renewed_although_the_keeper_restarts_and_writes_fail(site, monkeypatch):
-    pinned = site.wait(0).newest
+    pinned = site.wait(0).backups.newest
     site.catalog.pin(pinned, BackupPin("audit", "etcd/0", site.now))
     name, put = f"here/snapshots/{pinned}.pin.json", ExpiringStore.put_bytes
 
@@ -194,7 +194,7 @@ def test_revert_marker_does_not_expire(site):
     site.store.settings = BUCKET
     site.wait(0)
     site.wait(1, writes=-50)
-    assert {site.wait(10, writes=100).mismatch for _ in range(37)} == {"reverted"}
+    assert {site.wait(10, writes=100).folder.mismatch for _ in range(37)} == {"reverted"}
 
 
 def test_second_history_is_not_copied_after_the_primary_has_expired(site):

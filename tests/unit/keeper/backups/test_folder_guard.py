@@ -38,11 +38,11 @@ def unit(tmp_path, monkeypatch) -> Owner:
 
 def assert_claims_no_protection(unit: Owner, cause: str) -> None:
     status = unit.keeper.status
-    assert status.mismatch == cause and "`juju " in status.problem_message(unit.now)
+    assert status.folder.mismatch == cause and "`juju " in status.problem_message(unit.now)
     assert (
         archiver_status.seconds_at_risk(status, ArchiverStatus(at=unit.now), unit.now) == math.inf
     )
-    assert not status.covered_at(unit.now) and not status.verified_at
+    assert not status.backups.covered_at(unit.now) and not status.verification.verified_at
 
 
 @pytest.mark.parametrize("restart", [True, False])
@@ -51,16 +51,16 @@ def test_empty_folder_gets_no_backup_until_the_old_ones_return(unit, restart):
     unit.store.objects.clear()
     if restart:
         unit.start()
-    assert unit.reach(300).role == "candidate" and unit.revisions() == []
+    assert unit.reach(300).scheduler.role == "candidate" and unit.revisions() == []
     assert_claims_no_protection(unit, "missing")
     unit.store.objects.update(share)
-    assert not unit.reach(300).mismatch and unit.revisions() == [300, 200]
+    assert not unit.reach(300).folder.mismatch and unit.revisions() == [300, 200]
 
 
 def test_backup_that_lands_under_the_mount_point_hides_nothing(unit):
     unit.store.objects.clear()
     unit.take()
-    assert unit.reach(300).mismatch == "missing"
+    assert unit.reach(300).folder.mismatch == "missing"
 
 
 def test_stale_folder_is_not_pruned(unit):
@@ -69,7 +69,7 @@ def test_stale_folder_is_not_pruned(unit):
         unit.reach(revision)
     unit.store.objects.clear()
     unit.store.objects.update(stale)
-    assert unit.reach(500).mismatch == "missing" and unit.revisions() == [200, 100]
+    assert unit.reach(500).folder.mismatch == "missing" and unit.revisions() == [200, 100]
 
 
 def test_pruning_by_another_unit_is_no_loss(unit):
@@ -77,7 +77,7 @@ def test_pruning_by_another_unit_is_no_loss(unit):
     unit.take()
     for each in old:
         memory_store.folder(unit.store).delete(each)
-    assert not unit.reach(300).mismatch
+    assert not unit.reach(300).folder.mismatch
 
 
 def test_folder_keeps_its_identity_with_new_credentials(tmp_path):
@@ -92,7 +92,7 @@ def test_reverted_cluster_stays_blocked_after_passing_its_backups(unit):
     unit.reach(50)
     assert_claims_no_protection(unit, "reverted")
     unit.start()
-    assert unit.reach(900).mismatch == "reverted" and unit.revisions() == [200, 100]
+    assert unit.reach(900).folder.mismatch == "reverted" and unit.revisions() == [200, 100]
     listing = memory_store.folder(unit.store).read()
     assert listing.heartbeat.at >= unit.now - 2 * INTERVAL and not listing.problems
 
@@ -105,14 +105,14 @@ def test_revert_is_remembered_while_the_remote_rejects_the_record(unit, monkeypa
         patch.setattr(Catalog, "mark_reverted", reject)
         unit.reach(50)
     unit.reconfigure(remote="new credentials")
-    assert unit.reach(900).mismatch == "reverted"
+    assert unit.reach(900).folder.mismatch == "reverted"
     assert memory_store.folder(unit.store).read().reverted == {7}
 
 
 def test_new_folder_ends_the_reverted_state(unit):
     unit.reach(50)
     unit.configure(folder="new")
-    assert not unit.advance(1).mismatch
+    assert not unit.advance(1).folder.mismatch
 
 
 @pytest.mark.parametrize(("keys", "cause"), [(KEYS, "reverted"), (Keys(), "")])
@@ -123,7 +123,7 @@ def test_resumed_machine_is_compared_with_the_signed_archive(unit, monkeypatch, 
     later = Segment(7, 201, 260, unit.now, unit.now, "0" * 32).signed(keys, unit.now)
     unit.store.put_bytes(f"here/archive/{later.name}", b"")
     unit.jumped += 600
-    assert unit.reach(230).mismatch == cause
+    assert unit.reach(230).folder.mismatch == cause
 
 
 def test_archive_that_cannot_be_listed_does_not_stop_the_backups(unit, monkeypatch):
@@ -135,17 +135,19 @@ def test_archive_that_cannot_be_listed_does_not_stop_the_backups(unit, monkeypat
     unit.configure(archive_interval=10.0)
     unit.start()
     status = unit.reach(300)
-    assert status.newest_revision == 300 and status.overdue, "nothing is known to be unneeded"
+    assert status.backups.newest_revision == 300 and status.pruning.overdue, (
+        "nothing is known to be unneeded"
+    )
 
 
 def test_unsigned_backup_does_not_stop_the_backups(unit):
     memory_store.add(unit.store, 0, 900)
-    assert not unit.reach(300).mismatch
+    assert not unit.reach(300).folder.mismatch
 
 
 def test_revert_to_before_a_restore_is_found(unit):
     memory_store.add(unit.store, 0, 10**9, KEYS, cluster_id=8, generation=2)
-    assert unit.reach(300).mismatch == "reverted"
+    assert unit.reach(300).folder.mismatch == "reverted"
 
 
 @pytest.mark.parametrize(("other", "behind"), [(200, False), (150, True)])
@@ -177,7 +179,7 @@ def test_standby_reports_both_causes(unit):
 def test_secondary_remote_records_a_revert_and_notices_an_unmount(unit, monkeypatch, tmp_path):
     copy, replicator = memory_store.Store(), Replicator(tmp_path / "other" / "copies")
     copy.objects.update(unit.store.objects)
-    monkeypatch.setattr(keeper_files.Config, "copy_root", lambda _: copy)
+    monkeypatch.setattr(keeper_files.Storage, "copy_root", lambda _: copy)
     unit.reach(50)
     job = build_copy_job(unit.config, unit.store, elected=False)
     replicator._sync(job)

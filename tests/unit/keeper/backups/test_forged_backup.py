@@ -51,7 +51,7 @@ def test_recovery_ignores_forged_backup(unit):
 def test_forged_backup_does_not_replace_scheduled_backup(unit):
     forged = forge(unit.store)
     unit.etcd.written = forged.revision
-    assert unit.advance(1).newest not in ("", forged.id) and not unit.verifications
+    assert unit.advance(1).backups.newest not in ("", forged.id) and not unit.verifications
 
 
 def test_manual_verification_does_not_sign(store, tmp_path):
@@ -74,5 +74,5 @@ def test_manual_verification_does_not_sign(store, tmp_path):
 def test_unreadable_keys_prevent_backup(unit, tmp_path):
     """The backup would be unsigned, so `recover-total-loss` would use an older backup."""
     keeper_config.write_secrets(tmp_path, keys=Keys())
-    assert "cannot read the backup signing keys" in unit.advance(1).error
+    assert "cannot read the backup signing keys" in unit.advance(1).scheduler.error
     assert not unit.backups

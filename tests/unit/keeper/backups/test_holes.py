@@ -75,15 +75,15 @@ def test_vanished_copy_is_reported_and_replaced(tmp_path, monkeypatch, on_both):
 
     site, second = Owner(tmp_path, monkeypatch), memory_store.Store()
     second.settings = RemoteSettings(config="[s]\ntype = s3\n", path="s:copies")
-    monkeypatch.setattr(keeper_files.Config, "copy_root", lambda _: second)
+    monkeypatch.setattr(keeper_files.Storage, "copy_root", lambda _: second)
     site.configure(retention="last=20", interval=DAY, copy="far")
     advance(240)
     (lost,) = memory_store.ids(second)
     site.etcd.written += 1
     site.take()
-    assert advance(480).copies == 2
+    assert advance(480).secondary.copies == 2
     for store in (second, site.store)[: 1 + on_both]:
         for name in [name for name in store.objects if lost in name]:
             del store.objects[name]
-    assert advance(960).vanished_copies == (not on_both)
+    assert advance(960).losses.vanished_copies == (not on_both)
     assert (lost in memory_store.ids(second)) is not on_both

@@ -58,8 +58,8 @@ def test_first_listing_with_a_new_owner_has_its_heartbeat(tmp_path, monkeypatch)
 
 
 def test_folder_of_a_lost_owner_is_inherited(heir):
-    assert heir.advance(240).write_denial
-    assert not heir.advance(180).write_denial
+    assert heir.advance(240).folder.write_denial
+    assert not heir.advance(180).folder.write_denial
     assert len(heir.backups) == 1
     assert memory_store.folder(heir.store).read().owner.application == "second"
 
@@ -68,7 +68,7 @@ def test_folder_of_a_running_owner_is_never_written(heir):
     heir.advance(120)
     memory_store.folder(heir.store).write_heartbeat(Heartbeat(heir.now, 120.0))
     before = dict(heir.store.objects)
-    assert "take-over=true" in heir.advance(2 * HOUR, every=600).write_denial
+    assert "take-over=true" in heir.advance(2 * HOUR, every=600).folder.write_denial
     assert heir.store.objects == before
 
 

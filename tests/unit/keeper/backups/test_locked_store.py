@@ -14,6 +14,7 @@ from backup.catalog import pins
 from backup.pitr import archive
 from keeper.backups.replicator import Replicator
 from support import keeper_config, memory_store
+from support.any_record import replace
 from support.scheduled_unit import build_copy_job
 
 if TYPE_CHECKING:
@@ -34,7 +35,7 @@ def record(store: memory_store.Store, count: int) -> list[archive.Segment]:
 @pytest.fixture
 def second(monkeypatch: pytest.MonkeyPatch) -> memory_store.Store:
     made = memory_store.Store()
-    monkeypatch.setattr(keeper_files.Config, "copy_root", lambda _: made)
+    monkeypatch.setattr(keeper_files.Storage, "copy_root", lambda _: made)
     return made
 
 
@@ -51,7 +52,7 @@ def test_locked_archive_does_not_block_pruning(scheduled):
     memory_store.add(store, 9, 10)
     segments = record(store, 50)
     store.locked.append("archive/")
-    newest = scheduled.prune(retention="last=1", archive_retention=7 * DAY).newest
+    newest = scheduled.prune(retention="last=1", archive_retention=7 * DAY).backups.newest
     assert memory_store.ids(store) == [newest]
     assert store.refused == [segments[0].name], "the newer segments are locked too"
 
@@ -96,7 +97,7 @@ def archive_change(store: memory_store.Store, revision: int) -> str:
 
 
 def test_locked_damaged_copy_is_reported_until_a_newer_one_exists(store, second, config, tmp_path):
-    config = structs.replace(config, retention="last=5")
+    config = replace(config, retention="last=5")
     old = memory_store.add(store, 1, 10)
     second.objects.update(store.objects)
     name = f"here/snapshots/{old.file}"

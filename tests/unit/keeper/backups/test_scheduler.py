@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING
 import pytest
 
 import errors
-from backup import archiver_status, create, keeper_files, keeper_status
+from backup import archiver_status, create, keeper_status
 from backup.catalog.signing import Keys
-from backup.keeper_status import LocalStatus
+from backup.keeper_status import LocalStatus, Status
 from backup.remote import error_map
 from backup.remote.error_map import RemoteError
 from backup.verify import InconclusiveError, VerificationError
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 def unit(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Unit]:
     """Return a unit that has taken and verified its first backup."""
     made = Unit(tmp_path, monkeypatch)
-    assert made.advance(180).verified_id and len(made.backups) == 1
+    assert made.advance(180).verification.verified_id and len(made.backups) == 1
     yield made
     made.keeper._verifier.close()
 
@@ -42,9 +42,9 @@ def test_transient_error_causes_no_early_backup(
     for _ in range(5):
         unit.etcd.written += 1
         unit.etcd.silent = True
-        assert unit.advance(1).failures == 1
+        assert unit.advance(1).scheduler.failures == 1
         unit.etcd.silent = False
-        assert unit.advance(600).failures == 0
+        assert unit.advance(600).scheduler.failures == 0
     assert len(unit.backups) == 1
     unit.advance(6 * HOUR)
     assert len(unit.backups) == 2
@@ -56,9 +56,9 @@ def test_backup_of_other_minor_version_is_not_verified(unit, other: str):
     unit.etcd.written, unit.etcd.version = 101, other
     theirs = unit.take()
     unit.etcd.version = "3.5.35"
-    assert not unit.advance(HOUR).verification_error
+    assert not unit.advance(HOUR).verification.verification_error
     assert unit.verifications == [100]
-    assert unit.advance(6 * HOUR).verified_id not in ("", theirs.id)
+    assert unit.advance(6 * HOUR).verification.verified_id not in ("", theirs.id)
     assert unit.verifications == [100, 101], "a new backup is taken although nothing was written"
 
 
@@ -71,7 +71,7 @@ def test_failed_backup_retries_with_backoff(unit, monkeypatch):
 
     monkeypatch.setattr(unit.member, "back_up", fail)
     unit.etcd.written += 1
-    assert unit.advance(7 * HOUR).failures == len(tries)
+    assert unit.advance(7 * HOUR).scheduler.failures == len(tries)
     assert 5 < len(tries) < 20 and tries[1] - tries[0] < 120 < tries[-1] - tries[-2]
 
 
@@ -80,7 +80,7 @@ def test_manual_backup_is_verified(
 ):
     unit.etcd.written += 1
     made = unit.take()
-    assert unit.advance(HOUR).verified_id == made.id
+    assert unit.advance(HOUR).verification.verified_id == made.id
     assert unit.verifications == [100, 101]
 
 
@@ -99,11 +99,11 @@ def test_damaged_newest_backup_is_replaced(unit):
     unit.etcd.written += 1
     damaged = unit.take()
     unit.refusal = VerificationError("the data differs")
-    assert unit.advance(HOUR).verification_error
+    assert unit.advance(HOUR).verification.verification_error
     unit.refusal = None
     status = unit.advance(HOUR + 300)
     assert (
-        status.verified_id == status.newest != damaged.id
+        status.verification.verified_id == status.backups.newest != damaged.id
         and status.problem_message(unit.now) == ""
     )
 
@@ -112,10 +112,10 @@ def test_damage_is_stored_for_the_next_elected_unit(unit):
     unit.etcd.written += 1
     unit.take()
     unit.refusal = VerificationError("the data differs")
-    assert unit.advance(1200).newest_revision == 100
+    assert unit.advance(1200).backups.newest_revision == 100
     (unit.folder / "status").unlink()
     unit.start()
-    assert unit.advance(120).verification_error == "the data differs"
+    assert unit.advance(120).verification.verification_error == "the data differs"
     assert unit.verifications == [100, *[101] * (len(unit.backups) - 1)], "each is verified once"
     assert unit.backups[0].doubt
 
@@ -124,13 +124,13 @@ def test_inconclusive_verification_backs_off(unit):
     unit.etcd.written += 1
     unit.take()
     unit.refusal = InconclusiveError("it took more than 1024 MiB of memory")
-    assert unit.advance(5 * HOUR).inconclusive_error
+    assert unit.advance(5 * HOUR).verification.inconclusive_error
     assert 5 < len(unit.verifications) < 12
     unit.refusal = None
-    assert unit.advance(6 * HOUR).inconclusive_error == ""
+    assert unit.advance(6 * HOUR).verification.inconclusive_error == ""
 
 
-def write(unit: Unit, times: int) -> keeper_files.Status:
+def write(unit: Unit, times: int) -> Status:
     """Write and wait for the next backup this many times. Return the final status."""
     for _ in range(times):
         unit.etcd.written += 1
@@ -154,7 +154,9 @@ def test_lost_election_cancels_verification(unit, caplog):
     assert [each.is_set() for each in unit.cancellations] == [True]
     assert "Cannot verify" not in caplog.text, "nothing failed"
     unit.endless, unit.etcd.held = False, True
-    assert unit.advance(180).verified_id == unit.backups[0].id, "a cancellation causes no backoff"
+    assert unit.advance(180).verification.verified_id == unit.backups[0].id, (
+        "a cancellation causes no backoff"
+    )
 
 
 def test_verification_is_cancelled_if_backup_needs_its_disk_space(unit, monkeypatch):
@@ -164,7 +166,7 @@ def test_verification_is_cancelled_if_backup_needs_its_disk_space(unit, monkeypa
     write(unit, 1)
     unit.advance(1200)
     assert not unit.cancellations[0].is_set()
-    assert "not enough disk space" in write(unit, 1).inconclusive_error
+    assert "not enough disk space" in write(unit, 1).verification.inconclusive_error
     assert unit.cancellations[0].is_set() and len(unit.backups) == 3
 
 
@@ -188,14 +190,16 @@ def test_backups_continue_when_status_disk_is_full(unit, monkeypatch, archived):
         unit.advance(7 * HOUR)
         assert sum(name.endswith(".db") for name in unit.store.objects) == 2
     unit.advance(60)
-    assert keeper_status.FILE.at(unit.folder / "status").read().newest == unit.backups[0].id
+    assert (
+        keeper_status.FILE.at(unit.folder / "status").read().backups.newest == unit.backups[0].id
+    )
 
 
 def test_backups_start_when_cache_disk_is_full(unit, monkeypatch):
     get_listed = memory_store.Store.get_listed
 
     def refuse(store: memory_store.Store, listed, local: pathlib.Path, *rest) -> None:
-        if unit.config.own_workdir not in local.parents:
+        if unit.config.workspace.own_workdir not in local.parents:
             raise RemoteError(error_map.Kind.FULL, "no room on this unit")
         get_listed(store, listed, local, *rest)
 
@@ -207,13 +211,13 @@ def test_backups_start_when_cache_disk_is_full(unit, monkeypatch):
         full.setattr(tempfile, "gettempdir", none)
         unit.start()
         unit.etcd.written += 1
-        assert unit.advance(7 * HOUR).error == ""
+        assert unit.advance(7 * HOUR).scheduler.error == ""
     assert len(unit.backups) == 2
 
 
 def test_config_change_keeps_files_of_copy_in_progress(unit):
     config = unit.config
-    half = config.own_workdir / "copy" / "backup.db.part"
+    half = config.workspace.own_workdir / "copy" / "backup.db.part"
     half.parent.mkdir(parents=True)
     half.touch()
     unit.reconfigure(is_leader=True)
@@ -223,7 +227,7 @@ def test_config_change_keeps_files_of_copy_in_progress(unit):
 
 def test_files_of_killed_action_are_removed(unit):
     """The files are as large as the database and on etcd's disk. No later action may clean up."""
-    work = pathlib.Path(unit.config.workdir)
+    work = pathlib.Path(unit.config.workspace.workdir)
     with create.work_directory(work) as living:
         (living / "snapshot.db").touch()
         killed = work / "etcd-backup-killed"
@@ -246,8 +250,10 @@ def test_large_pruning_backlog_delays_no_backup(tmp_path, monkeypatch):
     monkeypatch.setattr(memory_store.Store, "delete", slowly)
     unit.reconfigure(interval=HOUR, retention="last=1")
     unit.etcd.written, began = 1000, unit.now
-    assert 50 < unit.advance(1).count < 150 and unit.now - began < HOUR / 3
-    assert unit.advance(2 * HOUR).count == 1, "the rest is deleted when the next backup is due"
+    assert 50 < unit.advance(1).folder.count < 150 and unit.now - began < HOUR / 3
+    assert unit.advance(2 * HOUR).folder.count == 1, (
+        "the rest is deleted when the next backup is due"
+    )
 
 
 def test_status_is_written_before_first_listing(tmp_path, monkeypatch):
@@ -256,7 +262,7 @@ def test_status_is_written_before_first_listing(tmp_path, monkeypatch):
     get_listed = memory_store.Store.get_listed
 
     def read(*given: object) -> None:
-        reported.append(keeper_status.FILE.at(tmp_path / "status").read().role)
+        reported.append(keeper_status.FILE.at(tmp_path / "status").read().scheduler.role)
         get_listed(*given)  # type: ignore[arg-type]
 
     unit.take()
@@ -305,7 +311,9 @@ def test_status_shows_new_backup_at_once(unit):
     unit.etcd.written += 1
     while len(unit.backups) < 2:
         unit.advance(1, every=600)
-    assert keeper_status.FILE.at(unit.folder / "status").read().newest == unit.backups[0].id
+    assert (
+        keeper_status.FILE.at(unit.folder / "status").read().backups.newest == unit.backups[0].id
+    )
 
 
 @pytest.mark.parametrize("cause", ["no quorum", "member down", "clients blocked"])
@@ -318,11 +326,11 @@ def test_cluster_outage_is_not_reported_as_backup_failure(unit, cause):
     status = unit.advance(13 * HOUR, every=HOUR)
     unit.advance(1, every=5)
     written = keeper_status.FILE.at(unit.folder / "status").read()
-    assert status.error and written.failures == 0
+    assert status.scheduler.error and written.scheduler.failures == 0
     assert written.problem_message(unit.now, "The archive of changes is 13 h behind") == ""
     assert written.problem_message(unit.now + 600), "the keeper must catch up soon"
     unit.etcd.leader, unit.etcd.silent, unit.down, unit.closed = 1, False, False, False
-    assert unit.advance(1).error == "" and len(unit.backups) == 2
+    assert unit.advance(1).scheduler.error == "" and len(unit.backups) == 2
 
 
 def test_backup_that_always_times_out_is_reported(unit, monkeypatch):
@@ -342,24 +350,24 @@ def test_running_member_that_never_responds_is_reported(unit):
 @pytest.mark.parametrize("event", ["restart", "new configuration"])
 def test_error_clears_although_no_backup_is_due(unit, event):
     unit.etcd.silent = True
-    assert unit.advance(600).failures >= 3
+    assert unit.advance(600).scheduler.failures >= 3
     unit.etcd.silent = False
     if event == "restart":
         unit.start()
     else:
         unit.reconfigure(is_leader=True)
     status = unit.advance(1)
-    assert (status.error, status.failures, len(unit.backups)) == ("", 0, 1)
+    assert (status.scheduler.error, status.scheduler.failures, len(unit.backups)) == ("", 0, 1)
 
 
 def test_new_generation_clears_errors(unit):
     unit.etcd.written += 1
     unit.take()
     unit.refusal = VerificationError("the data differs")
-    assert unit.advance(HOUR).verification_error
+    assert unit.advance(HOUR).verification.verification_error
     unit.etcd.silent = True
-    assert unit.advance(600).failures >= 3
-    unit.reconfigure(generation=unit.config.generation + 1)
+    assert unit.advance(600).scheduler.failures >= 3
+    unit.reconfigure(generation=unit.config.lineage.generation + 1)
     assert unit.advance(1).problem_message(unit.now) == ""
 
 
@@ -368,9 +376,12 @@ def test_unexpected_verification_error_is_retried(unit):
     made = unit.take()
     unit.refusal = KeyError("bug")
     status = unit.advance(HOUR)
-    assert "KeyError" in status.inconclusive_error and not status.verification_error
+    assert (
+        "KeyError" in status.verification.inconclusive_error
+        and not status.verification.verification_error
+    )
     unit.refusal = None
-    assert unit.advance(2 * HOUR).verified_id == made.id
+    assert unit.advance(2 * HOUR).verification.verified_id == made.id
 
 
 @pytest.mark.parametrize("cron", ["", "0 0 29 2 *"])
@@ -382,7 +393,7 @@ def test_first_data_is_backed_up_within_ten_minutes(tmp_path, monkeypatch, cron)
     for key, count in ((b"/etcd-charm/keeper", 1), (b"/first", 2), (b"/second", 2)):
         unit.etcd.written += 1
         unit.etcd.created = {key: unit.etcd.written}
-        assert unit.advance(540).count == count
+        assert unit.advance(540).folder.count == count
 
 
 @pytest.mark.parametrize("keys_arrive", [True, False])
@@ -393,7 +404,7 @@ def test_first_backup_waits_for_the_signing_keys(tmp_path, monkeypatch, keys_arr
     if keys_arrive:
         keeper_config.write_secrets(tmp_path, keys=Keys().rotated(1.0))
         unit.reconfigure(keys="new")
-    assert not unit.advance(1 if keys_arrive else 420).error and unit.backups
+    assert not unit.advance(1 if keys_arrive else 420).scheduler.error and unit.backups
 
 
 def test_other_units_soon_see_the_first_backup_and_its_verification(tmp_path, monkeypatch):
@@ -401,9 +412,9 @@ def test_other_units_soon_see_the_first_backup_and_its_verification(tmp_path, mo
     unit.etcd.held = False
     unit.advance(5, every=5)
     first = unit.take()
-    assert unit.advance(20, every=5).newest == first.id
+    assert unit.advance(20, every=5).backups.newest == first.id
     memory_store.folder(unit.store).write_manifest(replace(first, verified_at=unit.now))
-    assert unit.advance(65, every=5).verified_id == first.id
+    assert unit.advance(65, every=5).verification.verified_id == first.id
 
 
 @pytest.mark.parametrize("compared", [True, False, None])
@@ -418,7 +429,7 @@ def test_lasting_failure_of_local_snapshots_triggers_a_hook_and_a_note(tmp_path,
     keeper_config.write(tmp_path / "config", keeper_config.build(folder=tmp_path, remote=""))
     notes, stuck = [], False
     keeper = BackupScheduler(
-        lambda: notes.append(keeper_status.FILE.read().local_stuck),
+        lambda: notes.append(keeper_status.FILE.read().snapshots.local_stuck),
         tmp_path / "config",
         keeper_status.FILE.path,
         local_status=lambda: LocalStatus("no space", stuck),

@@ -42,7 +42,7 @@ def test_lost_election_clears_delete_error(unit, monkeypatch):
 
     memory_store.add(unit.store, 1, 30)
     monkeypatch.setattr(memory_store.Store, "delete", reject)
-    assert unit.prune().delete_error
+    assert unit.prune().pruning.delete_error
     unit.etcd.held = False
     assert unit.advance(1).problem_message(unit.now) == ""
 
@@ -52,7 +52,7 @@ def test_base_backups_are_not_reported_as_overdue_for_deletion(unit, monkeypatch
     memory_store.add(unit.store, 8, 10)  # the base of the oldest recovery point
     memory_store.add(unit.store, 0.0, 100)
     unit.etcd.held = False
-    assert unit.advance(120).overdue == 0
+    assert unit.advance(120).pruning.overdue == 0
 
 
 @pytest.mark.parametrize(("resumed", "revisions"), [(11, [10]), (51, [100, 10])])
@@ -124,9 +124,13 @@ def test_restarted_keeper_triggers_a_hook_only_if_the_last_one_had_a_problem(uni
 
 def test_status_is_readable_after_pruning(unit):
     memory_store.add(unit.store, 1, 10)
-    newest = unit.prune().newest
+    newest = unit.prune().backups.newest
     status = keeper_status.FILE.at(unit.folder / "status").read()
-    assert (status.role, status.newest, status.count) == ("holder", newest, 1)
+    assert (status.scheduler.role, status.backups.newest, status.folder.count) == (
+        "holder",
+        newest,
+        1,
+    )
 
 
 def test_shrinking_pruning_backlog_is_not_an_error(unit):

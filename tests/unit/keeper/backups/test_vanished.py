@@ -35,7 +35,7 @@ class Site(Owner):
         """Delete the objects with such names, and return what is reported three minutes later."""
         for name in [name for name in self.store.objects if any(p in name for p in parts)]:
             del self.store.objects[name]
-        return self.advance(180).vanished
+        return self.advance(180).losses.vanished
 
 
 @pytest.fixture
@@ -47,17 +47,21 @@ def site(tmp_path, monkeypatch) -> Site:
 def test_lost_backup_is_reported_for_a_week(site, suffix):
     hooks = len(site.hooks)
     assert site.remove(site.ids[0] + suffix) == (site.ids[0],)
-    assert len(site.hooks) > hooks and site.keeper.status.count == 9
+    assert len(site.hooks) > hooks and site.keeper.status.folder.count == 9
     site.start()
-    assert site.advance(1).vanished
+    assert site.advance(1).losses.vanished
     site.now += vanished.REPORTED
-    assert not site.advance(1).vanished
+    assert not site.advance(1).losses.vanished
 
 
 def test_overwritten_folder_is_reported(site):
     site.store.objects.update(dict.fromkeys(site.store.objects, b"ransom"))
     status = site.advance(180)
-    assert list(status.vanished) == site.ids and not status.newest and not status.count
+    assert (
+        list(status.losses.vanished) == site.ids
+        and not status.backups.newest
+        and not status.folder.count
+    )
 
 
 def test_archive_is_listed_again_after_a_loss(site, monkeypatch):
@@ -79,13 +83,13 @@ def test_backup_that_returns_ends_the_report(site):
     before = dict(site.store.objects)
     assert site.remove(site.ids[3])
     site.store.objects.update(before)
-    assert not site.advance(180).vanished
+    assert not site.advance(180).losses.vanished
 
 
 def test_acceptance_covers_only_earlier_losses(site):
     assert site.remove(site.ids[3])
     memory_store.folder(site.store, KEYS).write_deletions(Deletions((), site.now))
-    assert not site.advance(180).vanished
+    assert not site.advance(180).losses.vanished
     assert site.remove(site.ids[4]) == (site.ids[4],)
 
 
@@ -116,7 +120,7 @@ def test_shorter_retention_is_not_reported(site):
     site.now += 2 * DAY
     site.etcd.written += 1
     status = site.advance(600)
-    assert status.count < 10 and not status.vanished
+    assert status.folder.count < 10 and not status.losses.vanished
 
 
 @pytest.mark.parametrize(

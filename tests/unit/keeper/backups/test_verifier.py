@@ -64,7 +64,7 @@ def test_archive_timeout_covers_base_download(store, tmp_path, monkeypatch: pyte
     assert verifier.verify_archive(
         config, store, folder, folder.read(), newest
     ).archive_verified_at
-    assert given[0] > 2 * size / schedule.rate_limits(size, config.interval).transfer
+    assert given[0] > 2 * size / schedule.rate_limits(size, config.backups.interval).transfer
 
 
 def test_deleted_backup_leaves_no_manifest(store, tmp_path, monkeypatch):
