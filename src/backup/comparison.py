@@ -21,7 +21,7 @@ from msgspec import structs
 import background
 from backup import worker
 from backup.catalog.manifest import Manifest
-from cluster.model.view import Fault
+from cluster.model.unit_record import Fault
 from etcd.faults.consistency import MemberVerdict
 
 _FILE = "compared.db"

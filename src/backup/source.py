@@ -10,7 +10,7 @@ from msgspec import structs
 import errors
 from backup import worker
 from cluster.analysis import queries
-from cluster.model.view import Fault
+from cluster.model.unit_record import Fault
 from etcd.client import responses
 from etcd.client.api import Client
 from etcd.datadir.root import DataRoot

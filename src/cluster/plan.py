@@ -277,7 +277,7 @@ def only_awaits_new_units(view: View) -> bool:
     own = queries.own_member(view)
     if view.leader or members is None or own is None or own.id != view.etcd.local_id:
         return False
-    if queries.own_unit(view).cut_off:
+    if queries.own_unit(view).etcd.cut_off:
         return False
     settled = all(
         m.learner or (queries.counts_for_quorum(m) and queries.unit_of(view, m) is not None)
@@ -350,7 +350,7 @@ def timer_keys(view: View) -> tuple[str, ...]:
         keys.append(generation.confirm_timer_key)
     if generation is not None and view.etcd.members is None:
         keys.append(queries.no_quorum_timer_key(generation))
-    if view.proposal is None and any(u.failure for u in view.units):
+    if view.proposal is None and any(u.progress.failure for u in view.units):
         keys.append(bootstrap.RETRY_TIMER)
     keys += data_gate.timer_keys(view)
     if queries.learner(view) is not None:

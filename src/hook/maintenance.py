@@ -51,7 +51,7 @@ def amend_status(node: ObservedNode, status: UnitStatus) -> UnitStatus:
         return status
     down = [member.name for member in etcd.members or () if member.name and not member.healthy]
     disk_full = report.state is MaintenanceState.NO_DISK_SPACE
-    if not (down or disk_full) and any(unit.stale for unit in node.peers.units()):
+    if not (down or disk_full) and any(unit.etcd.stale for unit in node.peers.units()):
         return status  # The members are restarting, probably with the higher quota.
     settings = node.settings
     refused = [each.message for each in settings.list_problems("quota-backend-bytes")]

@@ -19,7 +19,7 @@ import progress
 from backup import create, keeper_files, schedule, source, worker
 from backup.remote.daemon import Uploader
 from cluster.model.mode import RESTORES
-from cluster.model.view import Fault
+from cluster.model.unit_record import Fault
 from etcd.changelog import watch_stream
 from etcd.changelog.segment import SegmentWriter
 from etcd.client.api import Client

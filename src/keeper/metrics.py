@@ -19,7 +19,7 @@ from backup.standby.status import StandbyStatus
 from cluster.maintenance import policy
 from cluster.maintenance.model import MaintenanceReport
 from cluster.model import versions
-from cluster.model.view import Fault
+from cluster.model.unit_record import Fault
 from etcd.client.api import Client
 from etcd.faults import check_reports, crashes
 from etcd.server import service

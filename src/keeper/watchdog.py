@@ -19,7 +19,8 @@ from msgspec import structs
 
 import errors
 from backup import keeper_files, keeper_status, schedule, worker
-from cluster.model.view import Fault, Member
+from cluster.model.unit_record import Fault
+from cluster.model.view import Member
 from etcd.client import metrics
 from etcd.client.api import Client
 from etcd.client.comparison import Comparison

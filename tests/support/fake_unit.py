@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING, Any
 import errors
 from backup.catalog.signing import Keys
 from backup.remote import selection
-from cluster.model import view
+from cluster.model import unit_record, view
 from cluster.model.role_record import RoleRecord
 from cluster.model.rotation_record import Overlap, Rotation
-from cluster.model.view import RestartLock
+from cluster.model.unit_record import RestartLock
 from etcd.datadir.root import DataRoot
 from hook.backups.manager import Backups
 from hook.context.configurator import EtcdConfigurator
@@ -61,8 +61,8 @@ class Peers:
     name: str = NAME
     record: Generation | None = None
     proposed: Generation | None = None
-    others: tuple[view.Unit, ...] = ()
-    published: view.Unit | None = None
+    others: tuple[unit_record.Unit, ...] = ()
+    published: unit_record.Unit | None = None
     app_state: dict[str, str] = dataclasses.field(default_factory=dict[str, str])
     granted: RestartLock = dataclasses.field(default_factory=RestartLock)
     rotating: tuple[Rotation, ...] = ()
@@ -161,13 +161,13 @@ class Peers:
     def overlap(self, lasts: float) -> Overlap:
         return Overlap(lasts)
 
-    def units(self) -> tuple[view.Unit, ...]:
+    def units(self) -> tuple[unit_record.Unit, ...]:
         return (*((self.published,) if self.published else ()), *self.others)
 
-    def me(self) -> view.Unit:
-        return self.published or view.Unit(self.name)
+    def me(self) -> unit_record.Unit:
+        return self.published or unit_record.Unit(self.name)
 
-    def publish(self, unit: view.Unit) -> bool:
+    def publish(self, unit: unit_record.Unit) -> bool:
         changed, self.published = unit != self.published, unit
         return changed
 

@@ -20,7 +20,8 @@ from backup.restore import firewall
 from cluster.model import generation
 from cluster.model.generation import Generation, InitialMember, RemoteBackup
 from cluster.model.mode import Mode
-from cluster.model.view import Alarm, Disk, DiskFacts, Member, Service, Unit
+from cluster.model.unit_record import DiskFacts
+from cluster.model.view import Alarm, Disk, Member, Service
 from commands import etcd_admin
 from commands.backups import undelete
 from commands.framework import action_base
@@ -35,6 +36,7 @@ from hook.reconcile import fast_path
 from hook.restore import propose, sharing
 from minijuju.model import formats
 from relations.peer import schema
+from support.unit_records import make_unit
 
 
 @pytest.fixture(autouse=True)
@@ -204,7 +206,7 @@ def test_recover_names_leaving_unit_with_data(
     juju["etcd/1"] = "dying"
     initial_members = (InitialMember("etcd/1", "https://198.18.0.11:2380"),)
     record = Generation(1, "one", generation.Source.NEW, initial_members, confirmed=True)
-    peer = Unit("etcd/1", token=token or None, facts=DiskFacts(2, 90, 40))
+    peer = make_unit("etcd/1", token=token or None, facts=DiskFacts(2, 90, 40))
     relation = testing.PeerRelation(
         "cluster",
         peers_data={1: {"unit": schema.encode_unit(peer)}, 2: {}},
@@ -228,7 +230,7 @@ def test_recover_skips_replaced_or_damaged_data(
     monkeypatch.setattr(DataRoot, "inspect_disk", lambda *_, **__: found)
     initial_members = (InitialMember("etcd/0", "https://198.18.0.10:2380"),)
     record = Generation(2, "two", generation.Source.SURVIVOR, initial_members, confirmed=True)
-    peer = Unit("etcd/1", facts=DiskFacts(7, 9000, 40), **other)
+    peer = make_unit("etcd/1", facts=DiskFacts(7, 9000, 40), **other)
     relation = testing.PeerRelation(
         "cluster",
         peers_data={1: {"unit": schema.encode_unit(peer)}, 2: {}},
@@ -252,7 +254,9 @@ def test_recover_preview_says_that_another_chosen_unit_must_run(
     record = Generation(1, "one", generation.Source.SURVIVOR, (), confirmed=True)
     relation = testing.PeerRelation(
         "cluster",
-        peers_data={1: {"unit": schema.encode_unit(Unit("etcd/1", token="one", facts=facts))}},
+        peers_data={
+            1: {"unit": schema.encode_unit(make_unit("etcd/1", token="one", facts=facts))}
+        },
         local_app_data={"generation": schema.encode_generation(record)},
     )
     asked = context.on.action("recover", params={"unit": unit, "confirm": False})
@@ -268,7 +272,9 @@ def test_recover_does_not_choose_a_dead_units_disk(context, monkeypatch, tmp_pat
     monkeypatch.setattr(recover_preview, "check_other_members", lambda *_: ({}, ""))
     own = Disk("one", facts=DiskFacts(2, 90, 40))
     monkeypatch.setattr(DataRoot, "inspect_disk", lambda *_, **__: own)
-    dead = Unit("etcd/1", peer_url="https://127.0.0.2:1", token="one", facts=DiskFacts(2, 95, 45))
+    dead = make_unit(
+        "etcd/1", peer_url="https://127.0.0.2:1", token="one", facts=DiskFacts(2, 95, 45)
+    )
     record = Generation(1, "one", generation.Source.SURVIVOR, (), confirmed=True)
     relation = testing.PeerRelation(
         "cluster",
@@ -321,7 +327,7 @@ def test_recover_asks_for_space_on_a_full_disk(context, monkeypatch, tmp_path, f
     facts = DiskFacts(2, 90, 40)
     own = Disk("one", facts=facts, full="no space" if full == "etcd/0" else "")
     monkeypatch.setattr(DataRoot, "inspect_disk", lambda *_, **__: own)
-    other = Unit("etcd/1", token="one", facts=facts, disk_full=full == "etcd/1")
+    other = make_unit("etcd/1", token="one", facts=facts, disk_full=full == "etcd/1")
     record = Generation(1, "one", generation.Source.SURVIVOR, (), confirmed=True)
     relation = testing.PeerRelation(
         "cluster",

@@ -314,7 +314,7 @@ def test_member_started_late_is_published_to_clients(
     context: testing.Context, monkeypatch: pytest.MonkeyPatch, started: bool
 ):
     def look(reconciler: Reconciler, _: object):
-        reconciler._node.state.update_me(started=started)
+        reconciler._node.state.update_etcd(started=started)
         return Plan((), plan.State.HEALTHY, ""), view
 
     view = types.SimpleNamespace(etcd=Etcd(), disk=Disk(), generation=None)

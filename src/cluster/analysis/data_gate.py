@@ -25,7 +25,8 @@ from cluster.analysis import queries
 from cluster.model import steps
 from cluster.model.generation import Generation
 from cluster.model.steps import Steps
-from cluster.model.view import Ahead, Service, Unit, View
+from cluster.model.unit_record import Ahead, Unit
+from cluster.model.view import Service, View
 
 ORDER_TIMER = "order"
 ORDER_WAIT = 120.0
@@ -111,7 +112,7 @@ def _is_new_to_data(view: View) -> bool:
         and queries.has_own_data(view)
         and view.etcd.members is None
         and view.etcd.service is not Service.RUNNING
-        and not queries.own_unit(view).last_started
+        and not queries.own_unit(view).progress.last_started
     )
 
 
@@ -149,4 +150,8 @@ def find_ahead(
 
 def units_ahead(record: Generation | None, units: Iterable[Unit]) -> dict[str, Ahead]:
     """Return the evidence of each unit that shows that the record is outdated."""
-    return {u.name: u.ahead for u in units if u.ahead and u.ahead.outdates(record)}
+    return {
+        u.name: u.cluster.ahead
+        for u in units
+        if u.cluster.ahead and u.cluster.ahead.outdates(record)
+    }

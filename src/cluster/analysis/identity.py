@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Iterable
 
     from cluster.model.generation import Generation
-    from cluster.model.view import Unit
+    from cluster.model.unit_record import Unit
 
 
 class DataIds(NamedTuple):
@@ -56,7 +56,7 @@ def known_identity(record: Generation, others: Iterable[Unit], own: DataIds | No
 
     `own` has the IDs in this unit's data. It is None without readable data of that generation.
     """
-    running = tuple(u.member_id for u in others if u.member_id and u.token == record.token)
+    running = tuple(u.member_id for u in others if u.member_id and u.disk.token == record.token)
     if record.takeover is None:
         return Identity(own.cluster_id if own else 0, 0, running)
     members = (own.member_id,) if own else running

@@ -21,7 +21,7 @@ def has_joined(etcd: Etcd) -> bool:
 
 def may_attempt(view: View) -> bool:
     """Return whether this unit may be added as a learner."""
-    return queries.own_unit(view).joins < view.policy.join_limit
+    return queries.own_unit(view).progress.joins < view.policy.join_limit
 
 
 def may_replace(view: View) -> bool:
@@ -46,10 +46,8 @@ def describe(view: View) -> str:
             "disk and memory"
         )
     else:
-        problem = (
-            f"Failed to join {queries.own_unit(view).joins} times within an hour. Its status "
-            "log says why"
-        )
+        joins = queries.own_unit(view).progress.joins
+        problem = f"Failed to join {joins} times within an hour. Its status log says why"
     return (
         f"{problem}. Wait for a retry, or run `juju remove-unit {view.me}` and "
         f"`juju add-unit {view.application}`"

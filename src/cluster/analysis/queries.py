@@ -13,7 +13,8 @@ from cluster.model import generation as generation_model
 from cluster.model import steps
 from cluster.model.generation import Generation, InitialMember, TakeoverPhase
 from cluster.model.mode import Stage
-from cluster.model.view import Disk, DiskFacts, KnownVoters, Member, Service, Unit, View
+from cluster.model.unit_record import DiskFacts, Unit
+from cluster.model.view import Disk, KnownVoters, Member, Service, View
 
 DISK_READ_RATE = generation_model.DISK_READ_RATE
 
@@ -48,7 +49,10 @@ def unreported_units(view: View) -> tuple[Unit, ...]:
     return tuple(
         u
         for u in alive_units(view)
-        if u.name != view.me and u.peer_url is None and u.token is None and not u.known_token
+        if u.name != view.me
+        and u.peer_url is None
+        and u.disk.token is None
+        and not u.cluster.known_token
     )
 
 
@@ -58,7 +62,7 @@ def token_of(view: View, unit: Unit) -> str | None:
     The token identifies the generation that the data belongs to. For this unit it is read from the
     disk, and for other units from their databags.
     """
-    return view.disk.token if unit.name == view.me else unit.token
+    return view.disk.token if unit.name == view.me else unit.disk.token
 
 
 def has_committed_data(view: View, unit: Unit) -> bool:
@@ -68,7 +72,7 @@ def has_committed_data(view: View, unit: Unit) -> bool:
 
 def has_foreign_data(view: View, unit: Unit) -> bool:
     """Return whether an operator has replaced the unit's data; see `Disk.foreign`."""
-    return view.disk.foreign if unit.name == view.me else unit.foreign
+    return view.disk.foreign if unit.name == view.me else unit.disk.foreign
 
 
 def has_own_data(view: View) -> bool:
@@ -291,7 +295,7 @@ def data_owner(view: View, unit: Unit) -> str:
 
     That is the unit's own name, unless it was given another unit's storage.
     """
-    data = view.disk.member if unit.name == view.me else unit.member
+    data = view.disk.member if unit.name == view.me else unit.disk.member
     return (
         generation_model.unit_name(data) if data and has_committed_data(view, unit) else unit.name
     )
@@ -304,7 +308,9 @@ def voter_lists(view: View, token: str) -> tuple[tuple[str, ...], ...]:
     a list for it, return the cluster's initial members as the only list.
     """
     generation = view.generation
-    published = {u.voters for u in view.units if u.voters and u.voters_of == token}
+    published = {
+        u.cluster.voters for u in view.units if u.cluster.voters and u.cluster.voters_of == token
+    }
     if published or generation is None or generation.token != token:
         return tuple(sorted(published))
     return (tuple(f.unit for f in generation.initial_members),)
@@ -326,7 +332,9 @@ def others_saw_quorum(view: View) -> bool:
     """Return whether another running unit has seen the current cluster reach quorum."""
     generation = view.generation
     return generation is not None and any(
-        u.started and u.voters_of == generation.token for u in view.units if u.name != view.me
+        u.etcd.started and u.cluster.voters_of == generation.token
+        for u in view.units
+        if u.name != view.me
     )
 
 
@@ -339,7 +347,7 @@ def facts_of(view: View, unit: Unit) -> DiskFacts | None:
     if unit.name == view.me:
         running = view.etcd.service is Service.RUNNING
         return None if running or view.disk.broken else view.disk.facts
-    return None if unit.started else unit.facts
+    return None if unit.etcd.started else unit.disk.facts
 
 
 def next_number(view: View) -> int:
@@ -371,8 +379,8 @@ def may_have_data(view: View, unit: Unit) -> bool:
         return False
     if unit.name == view.me:
         return view.disk.token == generation.token or may_start(view, unit)
-    outdated = unit.known_token != generation.token
-    return outdated or unit.token == generation.token or may_start(view, unit)
+    outdated = unit.cluster.known_token != generation.token
+    return outdated or unit.disk.token == generation.token or may_start(view, unit)
 
 
 def may_start(view: View, unit: Unit) -> bool:
@@ -384,16 +392,16 @@ def may_start(view: View, unit: Unit) -> bool:
     data again.
     """
     generation = view.generation
-    if generation is None or unit.last_started >= generation.number:
+    if generation is None or unit.progress.last_started >= generation.number:
         return False
     own = unit.name == view.me
     # Another unit may have several prepared data directories, but it publishes the token of only
     # one. So if it publishes any token, assume that it also has this generation's data.
-    ready = is_ready_for(view.disk, generation) if own else unit.prepared is not None
+    ready = is_ready_for(view.disk, generation) if own else unit.disk.prepared is not None
     if generation.source is generation_model.Source.PREVIOUS:
         return ready
     fetches = generation.source is generation_model.Source.BACKUP and not generation.confirmed
-    fetches = fetches and not unit.failure_of(generation.token)
+    fetches = fetches and not unit.progress.failure_of(generation.token)
     new = generation.source is generation_model.Source.NEW
     return is_initial_member(generation, unit) and (ready or new or fetches)
 
@@ -418,7 +426,7 @@ def needs_config_restart(view: View, unit: Unit) -> bool:
     member = member_of(view, unit)
     if member is None or member.learner:
         return False
-    return (unit.stale or has_moved(member, unit)) and has_committed_data(view, unit)
+    return (unit.etcd.stale or has_moved(member, unit)) and has_committed_data(view, unit)
 
 
 def is_raft_leader(view: View, unit: Unit) -> bool:
@@ -488,7 +496,7 @@ def reported_failure(view: View) -> bool:
     generation = view.generation
     if generation is None or generation.confirmed:
         return False
-    return own_unit(view).failure_of(generation.token) is not None
+    return own_unit(view).progress.failure_of(generation.token) is not None
 
 
 def is_first_start(view: View) -> bool:

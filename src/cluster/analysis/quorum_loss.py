@@ -6,7 +6,8 @@ from cluster.analysis import queries
 from cluster.model import generation as generation_model
 from cluster.model.generation import InitialMember
 from cluster.model.mode import Stage
-from cluster.model.view import Unit, View
+from cluster.model.unit_record import Unit
+from cluster.model.view import View
 
 
 def old_cluster_may_serve(
@@ -22,10 +23,10 @@ def old_cluster_may_serve(
     others = [
         u
         for u in view.units
-        if u.name != view.me and (u.token == token or _may_have_started(view, u, token))
+        if u.name != view.me and (u.disk.token == token or _may_have_started(view, u, token))
     ]
     on_old_data = {u.name for u in others} | {
-        generation_model.unit_name(u.member) for u in others if u.member
+        generation_model.unit_name(u.disk.member) for u in others if u.disk.member
     }
     unknown = len(queries.unreported_units(view))
     names = {each.unit for each in initial_members}
@@ -67,8 +68,13 @@ def may_have_joined(view: View, unit: Unit, token: str) -> bool:
     reports that it cannot reach a quorum, because a unit withdraws that report before it joins.
     """
     record = view.generation
-    knows_newer = record is not None and unit.known_token == record.token != token
-    return unit.name != view.me and unit.token is None and not knows_newer and not unit.no_quorum
+    knows_newer = record is not None and unit.cluster.known_token == record.token != token
+    return (
+        unit.name != view.me
+        and unit.disk.token is None
+        and not knows_newer
+        and not unit.cluster.no_quorum
+    )
 
 
 def _may_have_started(view: View, unit: Unit, token: str) -> bool:
@@ -81,7 +87,7 @@ def _may_have_started(view: View, unit: Unit, token: str) -> bool:
         generation is not None
         and generation.token == token
         and generation.initial_member(unit.name) is not None
-        and unit.last_started < generation.number
+        and unit.progress.last_started < generation.number
     )
 
 
@@ -109,7 +115,7 @@ def no_unit_sees_quorum(view: View) -> bool:
     because that unit may have joined the cluster after it made the report.
     """
     return queries.quorum_timed_out(view) and all(
-        u.no_quorum for u in view.units if u.name != view.me
+        u.cluster.no_quorum for u in view.units if u.name != view.me
     )
 
 
@@ -125,7 +131,7 @@ def disks_form_quorum(view: View) -> bool:
         queries.data_owner(view, u)
         for u in view.units
         if queries.has_committed_data(view, u)
-        and not (view.disk.broken if u.name == view.me else u.broken)
+        and not (view.disk.broken if u.name == view.me else u.disk.broken)
     }
     lists = queries.voter_lists(view, view.generation.token)
     return all(len(there & set(a)) >= queries.quorum(len(a)) for a in lists)
@@ -154,8 +160,8 @@ def units_with_new_addresses(view: View) -> tuple[Unit, ...]:
 def _has_new_address(unit: Unit, member: str) -> bool:
     """Return whether the unit's peer URL differs from the one that etcd last listed for it."""
     return (
-        unit.peer_url != unit.registered_peer_url
-        if unit.registered_peer_url
+        unit.peer_url != unit.etcd.registered_peer_url
+        if unit.etcd.registered_peer_url
         else unit.name != member
     )
 
@@ -195,7 +201,9 @@ def is_choosing_survivor(view: View) -> bool:
 
 def _has_untried_volume(view: View, unit: Unit) -> bool:
     """Return whether the unit has another unit's usable data, and has not started etcd on it."""
-    return queries.data_owner(view, unit) != unit.name and not (unit.last_started or unit.broken)
+    return queries.data_owner(view, unit) != unit.name and not (
+        unit.progress.last_started or unit.disk.broken
+    )
 
 
 def all_data_lost(view: View) -> bool:

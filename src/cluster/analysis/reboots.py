@@ -15,7 +15,8 @@ from collections.abc import Iterator, Sequence
 from cluster.analysis import absence, queries, wording
 from cluster.model.advisory import Advisory, Topic
 from cluster.model.mode import RESTORES, Operation, Stage
-from cluster.model.view import Member, Unit, View
+from cluster.model.unit_record import Unit
+from cluster.model.view import Member, View
 
 
 def list_pending(view: View) -> list[Unit]:

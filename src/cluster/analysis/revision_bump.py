@@ -9,7 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from cluster.model.generation import Generation
-from cluster.model.view import DiskFacts, View
+from cluster.model.unit_record import DiskFacts
+from cluster.model.view import View
 
 MARGIN = 10**9
 """How many revisions a lost store may have reached beyond the newest known one.
@@ -49,7 +50,7 @@ def first_revision_from_view(view: View, *, backups: int = 0) -> int:
 
     This calls `first_revision` with the revisions on the units' disks.
     """
-    disks = (view.disk.facts, *(unit.facts for unit in view.units))
+    disks = (view.disk.facts, *(unit.disk.facts for unit in view.units))
     return first_revision(disks=disks, record=view.generation, backups=backups)
 
 

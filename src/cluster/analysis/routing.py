@@ -15,7 +15,8 @@ from collections.abc import Iterable, Sequence
 import msgspec
 
 from cluster.analysis import queries
-from cluster.model.view import Member, RestartLock, Unit
+from cluster.model.unit_record import RestartLock, Unit
+from cluster.model.view import Member
 
 DRAIN_DELAY = 5.0
 """Seconds that a load balancer gets to apply a list that the leader has published."""

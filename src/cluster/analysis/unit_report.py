@@ -9,7 +9,16 @@ from msgspec import structs
 from cluster.analysis import queries
 from cluster.model import generation
 from cluster.model.generation import Generation
-from cluster.model.view import Disk, Etcd, Failure, KnownVoters, Member, Releases, Unit
+from cluster.model.unit_record import (
+    DiskReport,
+    EtcdReport,
+    Failure,
+    InstalledReport,
+    ProgressReport,
+    RolloutReport,
+    Unit,
+)
+from cluster.model.view import Disk, Etcd, KnownVoters, Member, Releases
 
 _NO_RELEASES = Releases()
 
@@ -28,62 +37,116 @@ def describe_unit(
 ) -> Unit:
     """Return this unit's record, updated with what it has just observed.
 
-    The record may hold a failure to prepare or start a new cluster (a generation). That failure is
-    cleared only when a quorum responds and the failed generation is neither proposed nor
-    committed.
-
     `me` is the published record, with the changes that the hook has made since. `seen` is the
     result of `observed_voters`. `trusted_cas` are those in the trust files on disk. `timed_out`
     means that no quorum has responded for `Policy.quorum_wait`.
     """
-    answered = etcd.members is not None and committed is not None
-    needed = not answered or proposal is not None
+    has_quorum = etcd.members is not None and committed is not None
     voters = queries.voters_to_publish(
-        KnownVoters(me.voters, me.voters_of), seen, me.name, needed=needed
+        KnownVoters(me.cluster.voters, me.cluster.voters_of),
+        seen,
+        me.name,
+        needed=not has_quorum or proposal is not None,
     )
+    cluster = structs.replace(
+        me.cluster,
+        known_token=committed.token if committed else "",
+        no_quorum=not has_quorum and committed is not None and timed_out,
+        voters=voters.voters,
+        voters_of=voters.token,
+        replaced_by=_find_order(disk, committed) or me.cluster.replaced_by,
+    )
+    return structs.replace(
+        me,
+        member_id=etcd.local_id,
+        disk=_describe_disk(disk, committed, proposal),
+        etcd=_describe_etcd(me.etcd, etcd, has_quorum=has_quorum),
+        cluster=cluster,
+        progress=_describe_progress(me.progress, etcd, disk, committed, proposal),
+        installed=_describe_installed(releases, disk),
+        rollout=_drop_finished_transfers(me.rollout, releases, disk),
+        tls=me.tls if etcd.stale else structs.replace(me.tls, trusted_cas=trusted_cas),
+    )
+
+
+def _describe_disk(
+    disk: Disk, committed: Generation | None, proposal: Generation | None
+) -> DiskReport:
     replaced = committed.detail.previous_token if committed else ""
-    here = releases if disk.token is not None or disk.prepared else _NO_RELEASES
-    # A fence counts only on data that the application could still serve.
-    ours = committed and disk.token in (committed.token, committed.blocks_clients and replaced)
-    of_disk = {
-        "replaced_by": (ours and disk.fenced.order) or me.replaced_by,
-        "token": disk.token,
-        "member": disk.member,
-        "prepared": _prepared_token(disk, proposal) or _prepared_token(disk, committed),
-        "retained": replaced if replaced in disk.retained else "",
-        "broken": bool(disk.broken),
-        "foreign": disk.foreign,
-        "disk_full": bool(disk.full),
-        "unchecked_copy": disk.unchecked_copy,
-        "checked_transfers": disk.checked_transfers,
-        "facts": disk.facts,
-        "stored": disk.stored,
-        "release": here.active,
-        "staged": here.staged,
-        "bundled": here.bundled,
-        "marked_removed": here.marked_removed,
-        "previous_release": here.previous,
-        "requested_release": me.requested_release if disk.token is None else "",
-        "release_offer": me.release_offer if releases.served else None,
-    }
-    failure = me.failure and _relevant_failure(me.failure, etcd, proposal, committed)
+    return DiskReport(
+        token=disk.token,
+        member=disk.member,
+        prepared=_prepared_token(disk, proposal) or _prepared_token(disk, committed),
+        retained=replaced if replaced in disk.retained else "",
+        facts=disk.facts,
+        broken=bool(disk.broken),
+        disk_full=bool(disk.full),
+        foreign=disk.foreign,
+        unchecked_copy=disk.unchecked_copy,
+        checked_transfers=disk.checked_transfers,
+        stored=disk.stored,
+    )
+
+
+def _describe_etcd(before: EtcdReport, etcd: Etcd, *, has_quorum: bool) -> EtcdReport:
+    registered = _registered_peer_url(etcd) if has_quorum else ""
+    return structs.replace(
+        before,
+        started=etcd.local_id is not None,
+        stale=etcd.stale,
+        registered_peer_url=registered or before.registered_peer_url,
+        fault=etcd.fault,
+    )
+
+
+def _describe_progress(
+    before: ProgressReport,
+    etcd: Etcd,
+    disk: Disk,
+    committed: Generation | None,
+    proposal: Generation | None,
+) -> ProgressReport:
+    """Return the report with the generation that runs now, and without a failure that is over.
+
+    A failure is over only when a quorum responds, and the failed generation is neither proposed
+    nor committed.
+    """
+    last_started = before.last_started
     # A member can run on through a new record with its token, such as a rollback's.
-    runs = committed and disk.token == committed.token and etcd.local_id is not None
-    of_etcd = {
-        "last_started": max(me.last_started, committed.number if committed and runs else 0),
-        "failure": failure,
-        "member_id": etcd.local_id,
-        "started": etcd.local_id is not None,
-        "known_token": committed.token if committed else "",
-        "no_quorum": not answered and committed is not None and timed_out,
-        "stale": etcd.stale,
-        "voters": voters.voters,
-        "voters_of": voters.token,
-        "registered_peer_url": (answered and _registered_peer_url(etcd)) or me.registered_peer_url,
-        "fault": etcd.fault,
-        "trusted_cas": me.trusted_cas if etcd.stale else trusted_cas,
-    }
-    return structs.replace(me, **(of_disk | of_etcd))
+    if committed and disk.token == committed.token and etcd.local_id is not None:
+        last_started = max(last_started, committed.number)
+    failure = before.failure and _relevant_failure(before.failure, etcd, proposal, committed)
+    return structs.replace(before, last_started=last_started, failure=failure)
+
+
+def _describe_installed(releases: Releases, disk: Disk) -> InstalledReport:
+    if disk.token is None and not disk.prepared:
+        return InstalledReport()
+    return InstalledReport(
+        release=releases.active,
+        staged=releases.staged,
+        previous_release=releases.previous,
+        bundled=releases.bundled,
+        marked_removed=releases.marked_removed,
+    )
+
+
+def _drop_finished_transfers(
+    before: RolloutReport, releases: Releases, disk: Disk
+) -> RolloutReport:
+    return structs.replace(
+        before,
+        requested_release=before.requested_release if disk.token is None else "",
+        release_offer=before.release_offer if releases.served else None,
+    )
+
+
+def _find_order(disk: Disk, committed: Generation | None) -> str:
+    """Return the label of the order that fenced data which the application could still serve."""
+    if committed is None:
+        return ""
+    rollback_target = committed.blocks_clients and committed.detail.previous_token
+    return disk.fenced.order if disk.token in (committed.token, rollback_target) else ""
 
 
 def _prepared_token(disk: Disk, record: Generation | None) -> str | None:

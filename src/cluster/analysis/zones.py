@@ -7,7 +7,8 @@ from collections.abc import Sequence
 
 from cluster.analysis import queries
 from cluster.model import generation
-from cluster.model.view import Member, Unit
+from cluster.model.unit_record import Unit
+from cluster.model.view import Member
 
 
 def by_member(members: Sequence[Member], units: Sequence[Unit]) -> dict[int, str]:

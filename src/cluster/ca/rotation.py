@@ -24,7 +24,8 @@ from cluster.model import rotation_record, steps
 from cluster.model.mode import RESTORES, Operation, Role
 from cluster.model.rotation_record import Rotation
 from cluster.model.steps import Steps
-from cluster.model.view import Unit, View
+from cluster.model.unit_record import TlsReport
+from cluster.model.view import View
 
 Stage = rotation_record.RotationStage
 RELATION_DELAY = 30.0
@@ -94,19 +95,19 @@ def needs_polling(view: View) -> bool:
 
 def pending_units(view: View, record: Rotation) -> list[str]:
     """Return the units that have not finished the rotation's stage, including departing units."""
-    return [unit.name for unit in view.units if not _is_done(unit, record)]
+    return [unit.name for unit in view.units if not _is_done(unit.tls, record)]
 
 
-def _is_done(unit: Unit, record: Rotation) -> bool:
+def _is_done(tls: TlsReport, record: Rotation) -> bool:
     match record.stage:
         case Stage.TRUST:
-            return record.new in unit.trusted_cas
+            return record.new in tls.trusted_cas
         case Stage.MIGRATE_CLIENTS:
             return True
         case Stage.PRESENT:
-            return record.new in unit.presented_cas and record.old not in unit.presented_cas
+            return record.new in tls.presented_cas and record.old not in tls.presented_cas
         case Stage.FORGET:
-            return record.new in unit.trusted_cas and record.old not in unit.trusted_cas
+            return record.new in tls.trusted_cas and record.old not in tls.trusted_cas
 
 
 def _earliest_end(view: View, record: Rotation) -> float:

@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 import enum
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from cluster.model.generation import Generation
     from cluster.model.role_record import RoleRecord
     from cluster.model.rotation_record import Rotation
+    from cluster.model.unit_record import RestartLock, Unit
     from cluster.model.upgrade_record import Upgrade
 
 
@@ -120,29 +121,6 @@ class Mode(msgspec.Struct, frozen=True):
         return split.get(self.stage) or Role(self.stage.value)
 
 
-class _Ahead(Protocol):
-    """The part of `Unit.ahead` that is needed here."""
-
-    def outdates(self, record: Generation | None, /) -> bool: ...
-
-
-class _Unit(Protocol):
-    """The part of `view.Unit` that is needed here. That module imports this one."""
-
-    @property
-    def alive(self) -> bool: ...
-    @property
-    def token(self) -> str | None: ...
-    @property
-    def ahead(self) -> _Ahead | None: ...
-
-
-class _Lock(Protocol):
-    """The part of `view.RestartLock` that is needed here."""
-
-    def is_held_by(self, unit: Any) -> bool: ...
-
-
 def derive(
     record: RoleRecord,
     generation: Generation | None,
@@ -153,16 +131,16 @@ def derive(
     wanted: Stage,
     paused: bool,
     rotations: Sequence[Rotation] = (),
-    units: Sequence[_Unit] = (),
-    lock: _Lock | None = None,
+    units: Sequence[Unit] = (),
+    lock: RestartLock | None = None,
     overdue: bool = False,
     migrating: bool = False,
     defragmenting: bool = False,
 ) -> Mode:
     """Return the mode that the peer relation's records and the options give.
 
-    `reported` has each unit's `Unit.replaced_by`. `wanted` is the stage that the options ask for.
-    It counts only while nothing is stored, so no option can change a role after that.
+    `reported` has each unit's `ClusterReport.replaced_by`. `wanted` is the stage that the options
+    ask for. It counts only while nothing is stored, so no option can change a role after that.
     `overdue` is the result of `Generation.is_overdue`. `migrating` is whether the external CA is
     changing. The planner does not observe that, so none of its rules may depend on it.
     `defragmenting` comes from etcd rather than from Juju, so only the planner's view has it.
@@ -186,7 +164,9 @@ def derive(
     if defragmenting:
         found.append(Operation.DEFRAG)
     done = tuple(_find_done(stage, record, generation))
-    outdated = not orders and any(u.ahead and u.ahead.outdates(generation) for u in units)
+    outdated = not orders and any(
+        u.cluster.ahead and u.cluster.ahead.outdates(generation) for u in units
+    )
     return Mode(stage, tuple(found), paused, orders, done, outdated)
 
 
@@ -206,12 +186,16 @@ def _find_role_changes(stage: Stage, generation: Generation | None) -> Iterator[
 
 
 def _find_unit_changes(
-    generation: Generation | None, units: Sequence[_Unit], lock: _Lock | None
+    generation: Generation | None, units: Sequence[Unit], lock: RestartLock | None
 ) -> Iterator[Operation]:
     staying = [unit for unit in units if unit.alive]
     if len(staying) < len(units):
         yield Operation.REMOVAL
-    if generation and generation.confirmed and any(u.token != generation.token for u in staying):
+    if (
+        generation
+        and generation.confirmed
+        and any(u.disk.token != generation.token for u in staying)
+    ):
         yield Operation.JOIN
     if lock and any(map(lock.is_held_by, staying)):
         yield Operation.RESTART

@@ -14,8 +14,9 @@ import msgspec
 from cluster.model.generation import Generation
 from cluster.model.role_record import Promotion, RoleRecord
 from cluster.model.rotation_record import RotationStage
+from cluster.model.unit_record import ReleaseOffer
 from cluster.model.upgrade_record import Upgrade
-from cluster.model.view import Alarm, ReleaseOffer
+from cluster.model.view import Alarm
 
 
 class Step(msgspec.Struct, frozen=True):

@@ -1,7 +1,6 @@
 """The planner's input: an immutable picture of Juju, etcd and this unit's disk.
 
-The hook builds a `View` and `plan` reads it. `Unit` and the records inside it are stored in the
-peer databag. A field's name is its storage key, unless `relations.peer.schema` gives another.
+The hook builds a `View` and `plan` reads it. `unit_record` has the part that the units publish.
 """
 
 from __future__ import annotations
@@ -17,26 +16,13 @@ from cluster.model import versions
 from cluster.model.mode import Mode, Stage, derive
 from cluster.model.role_record import RoleRecord
 from cluster.model.rotation_record import Overlap
+from cluster.model.unit_record import DiskFacts, Fault, RestartLock, StoredMembers, Unit
 
 if TYPE_CHECKING:
     from cluster.model.generation import Generation, SourceDetail
     from cluster.model.repair import Repair
     from cluster.model.rotation_record import Rotation
     from cluster.model.upgrade_record import Upgrade
-
-
-class DiskFacts(records.PartlyCompared, frozen=True, order=True):
-    """The raft position and revision of a data directory. A greater instance has newer data.
-
-    `term` and `index` are the last in the log. Comparisons ignore `size`, the database's bytes.
-    """
-
-    NOT_COMPARED = ("size",)
-
-    term: int
-    index: int
-    revision: int
-    size: int = 0
 
 
 class KnownVoters(msgspec.Struct, frozen=True):
@@ -49,56 +35,6 @@ class KnownVoters(msgspec.Struct, frozen=True):
 
     voters: tuple[str, ...] = ()
     token: str = ""
-
-
-class StoredMembers(msgspec.Struct, frozen=True):
-    """The members of a cluster, as a stopped member's data lists them. IDs are hexadecimal.
-
-    Attributes:
-        own: the ID of that member.
-        names: the ID and the name of each voter.
-    """
-
-    own: str
-    names: tuple[tuple[str, str], ...] = ()
-
-
-class Failure(NamedTuple):
-    """A failure that a unit reports to its peers.
-
-    `of` names what failed: a generation token, an options fingerprint or an upgrade number.
-    """
-
-    of: str
-    reason: str
-
-
-class RestartLock(msgspec.Struct, frozen=True):
-    """The restart lock. The Juju leader grants it to one unit at a time.
-
-    Attributes:
-        unit: the unit that holds the lock, "" if none does.
-        number: increases with every grant; 0 before the first.
-    """
-
-    unit: str = ""
-    number: int = 0
-
-    def is_held_by(self, unit: Unit) -> bool:
-        """Return whether the unit was granted the lock and has not released it yet."""
-        return unit.name == self.unit and unit.released_lock < self.number
-
-
-class Boot(msgspec.Struct, frozen=True):
-    """The current boot of a unit's machine.
-
-    Attributes:
-        id: a random ID that changes when the machine reboots, "" if the unit has published none.
-        outdated: updated packages ask for a reboot.
-    """
-
-    id: str = ""
-    outdated: bool = False
 
 
 class RebootRequest(msgspec.Struct, frozen=True):
@@ -131,172 +67,6 @@ class Fenced(msgspec.Struct, frozen=True):
     number: int = 0
     where: str = ""
     order: str = ""
-
-
-class Ahead(msgspec.Struct, frozen=True):
-    """A unit's evidence that Juju's generation record has gone back in time.
-
-    Attributes:
-        latest: the highest generation number that its machine or its disk has seen committed.
-        token: the token of its last data that was open to clients, or "" if it has none.
-        number: the generation of that data.
-        first_revision: the revision at which that generation started, 0 if unknown.
-    """
-
-    latest: int
-    token: str = ""
-    number: int = 0
-    first_revision: int = 0
-
-    def outdates(self, record: Generation | None) -> bool:
-        """Return whether the record is older than this evidence, with clients' data at stake."""
-        if record is None:
-            return bool(self.token)
-        if self.latest > record.number:
-            return bool(self.token or record.last_served[0])
-        # An outdated leader has given this data's number to another generation.
-        return self.number == record.number and self.token != record.token
-
-
-class ReleaseOffer(msgspec.Struct, frozen=True):
-    """An etcd release that a unit serves as a tarball to joining units.
-
-    Attributes:
-        release: the release name; see `Releases`.
-        url: the download URL. It requires a certificate from the peer CA.
-        size: size of the tarball in bytes.
-    """
-
-    release: str
-    url: str
-    size: int
-    sha256: str
-
-
-class Fault(enum.Enum):
-    """What a unit has found wrong with its own running member."""
-
-    NONE = "none"
-    HUNG = "hung"  # serves no reads and makes no progress
-    SLOW_DISK = "slow-disk"  # serves no reads because it waits for its disk
-    BUSY = "busy"  # serves no reads while it catches up, defragments or hashes
-    DIVERGED = "diverged"  # its data differs from that of a majority
-    DISPUTED = "disputed"  # members hold different data, and no majority agrees
-
-
-class Unit(msgspec.Struct, frozen=True):
-    """One unit of the application, as Juju and the unit's databag describe it.
-
-    Attributes:
-        alive: Juju lists the unit and is not removing it.
-        peer_url: None until the unit is installed and has its certificates.
-        client_url: published together with `peer_url`.
-        token: generation token of the data in its `current/`, None if it has no data.
-        member_id: ID of its running member, None if etcd is not running there.
-        started: its etcd responded to its last check.
-        prepared: token of data that is ready on its disk but not yet started. The proposal's token
-            takes precedence over the committed generation's.
-        retained: token of the data that the committed generation replaced, if the unit retains it.
-        failure: why it could not prepare or start a generation.
-        facts: the raft position and revision of its data. They are published only while the
-            cluster has no quorum.
-        stale: its etcd must restart to pick up a change of configuration or trusted CAs.
-        last_started: number of the newest generation that it has ever started, 0 for none. This
-            outlives the data, so a unit with a wiped disk cannot bootstrap a second time.
-        voters: the voters that it last published; see `queries.voters_to_publish`.
-        voters_of: token of the cluster that `voters` describes.
-        member: the member name that is stored with its data; see `Disk.member`.
-        joins: its attempts to join within the last hour, since it was last a voter.
-        released_lock: number of the last `RestartLock` that it has released.
-        registered_peer_url: its peer URL in the last member list that it saw, "" before the first.
-        known_token: token of the generation that the unit knew as committed when it published this
-            record. If a newer generation has been committed since then, this record is out of
-            date.
-        broken: etcd cannot use the data in its `current/`.
-        no_quorum: it has not reached a quorum for longer than `Policy.quorum_wait`. A unit
-            without data does not join until it has cleared this flag in its databag.
-        options: fingerprint of the options that its etcd was last started with.
-        rejected_options: options that etcd rejected on that unit.
-        rejected_names: the options at fault, or () if any changed option may be.
-        cut_off: its etcd cannot dial a member that other members can reach.
-        release: the release that its data was started or prepared with, "" if it has no data.
-        staged: the release that is attached but not yet running there, "" for none.
-        previous_release: the release that it can roll back to.
-        checked_upgrade: number of the last upgrade whose dry run passed on this unit.
-        upgrade_failure: the number of an upgrade whose release failed on this unit, and the
-            reason. The release failed either in the dry run or when etcd started.
-        requested_release: the release that it requests from the members before it joins, or "".
-        release_offer: the release that it serves to other units.
-        trusted_cas: short fingerprints of the CAs that its running etcd trusts. Only the old and
-            new CAs of a rotation in progress are listed.
-        presented_cas: short fingerprints of the CAs that signed the certificates that it presents.
-            Only the old and new CAs of a rotation in progress are listed.
-        fault: what is wrong with its running member.
-        hung_restarts: how often its hung etcd was restarted within the last hour.
-        zone: its machine's availability zone, "" if it has none or has not published it.
-        bundled, marked_removed: see `Releases`.
-        takeover: the phase of a takeover that it has seen, and why it cannot join, if there is a
-            reason. See `cluster.takeover.rules`.
-        replaced_by: the label of the last promotion order that it has found, or "".
-        ahead: set while its machine or its disk is ahead of the generation record.
-        disk_full: see `Disk.full`.
-        foreign, unchecked_copy, checked_transfers, stored: see `Disk`.
-        boot: the current boot of its machine.
-    """
-
-    name: str
-    alive: bool = True
-    peer_url: str | None = None
-    client_url: str | None = None
-    token: str | None = None
-    member_id: int | None = None
-    started: bool = False
-    prepared: str | None = None
-    retained: str = ""
-    failure: Failure | None = None
-    facts: DiskFacts | None = None
-    stale: bool = False
-    last_started: int = 0
-    voters: tuple[str, ...] = ()
-    voters_of: str = ""
-    member: str = ""
-    joins: int = 0
-    released_lock: int = 0
-    registered_peer_url: str = ""
-    known_token: str = ""
-    broken: bool = False
-    no_quorum: bool = False
-    options: str = ""
-    rejected_options: Failure | None = None
-    rejected_names: tuple[str, ...] = ()
-    cut_off: bool = False
-    release: str = ""
-    staged: str = ""
-    previous_release: str = ""
-    checked_upgrade: int = 0
-    upgrade_failure: Failure | None = None
-    requested_release: str = ""
-    release_offer: ReleaseOffer | None = None
-    trusted_cas: tuple[str, ...] = ()
-    presented_cas: tuple[str, ...] = ()
-    fault: Fault = Fault.NONE
-    hung_restarts: int = 0
-    zone: str = ""
-    bundled: tuple[str, ...] = ()
-    takeover: Failure | None = None
-    marked_removed: tuple[int, ...] = ()
-    replaced_by: str = ""
-    ahead: Ahead | None = None
-    disk_full: bool = False
-    unchecked_copy: bool = False
-    checked_transfers: str = ""
-    foreign: bool = False
-    stored: StoredMembers | None = None
-    boot: Boot = Boot()
-
-    def failure_of(self, token: str) -> Failure | None:
-        """Return why the unit could not prepare or start the generation `token`, or None."""
-        return self.failure if self.failure and self.failure.of == token else None
 
 
 class Alarm(msgspec.Struct, frozen=True):
@@ -599,8 +369,8 @@ class View(msgspec.Struct, frozen=True, dict=True):
             the remote. It is "" if they give no such reason.
         old_members_serving: reachable members of an earlier generation that are still serving.
             Checked only while the committed generation is unconfirmed.
-        published_no_quorum: `Unit.no_quorum` is set in the databag that other units can read. A
-            change made in this hook is visible to them only after the hook ends.
+        published_no_quorum: `ClusterReport.no_quorum` is set in the databag that other units can
+            read. A change made in this hook is visible to them only after the hook ends.
         upgrade: the leader's record of the last upgrade, None before the first.
         expiring_cas: which of the cluster's CAs (`peer`, `client`) are due for renewal. Only the
             Juju leader checks this.
@@ -658,7 +428,7 @@ class View(msgspec.Struct, frozen=True, dict=True):
             lock=self.restart_lock,
             overdue=self.is_confirm_overdue,
             defragmenting=any(member.defragmenting for member in self.etcd.members or ()),
-            reported=[unit.replaced_by for unit in self.units],
+            reported=[unit.cluster.replaced_by for unit in self.units],
             wanted=self.policy.wanted_stage,
             paused=self.policy.paused,
         )

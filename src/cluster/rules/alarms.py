@@ -18,14 +18,15 @@ from cluster.analysis import queries
 from cluster.model import steps
 from cluster.model import view as view_model
 from cluster.model.steps import Steps
-from cluster.model.view import Disk, Etcd, Fault, Member, Unit, View
+from cluster.model.unit_record import Fault, Unit
+from cluster.model.view import Disk, Etcd, Member, View
 
 DIVERGED = "it differs from the majority"
 
 
 def mark_diverged(etcd: Etcd, units: Iterable[Unit]) -> Etcd:
     """Return `etcd` with `diverged` set on each member whose unit reports diverged data."""
-    reported = {u.member_id for u in units if u.fault is Fault.DIVERGED}
+    reported = {u.member_id for u in units if u.etcd.fault is Fault.DIVERGED}
     if not reported or etcd.members is None:
         return etcd
     members = (structs.replace(m, diverged=True) if m.id in reported else m for m in etcd.members)
@@ -35,7 +36,7 @@ def mark_diverged(etcd: Etcd, units: Iterable[Unit]) -> Etcd:
 def is_disputed(view: View) -> bool:
     """Return whether members hold different data, and no majority shows which copy is right."""
     voters = {member.id for member in queries.voters(view)}
-    reported = (u.fault is Fault.DISPUTED and u.member_id in voters for u in view.units)
+    reported = (u.etcd.fault is Fault.DISPUTED and u.member_id in voters for u in view.units)
     return len(voters) > 1 and (view.etcd.disputed or any(reported))
 
 
@@ -60,9 +61,11 @@ def _may_be_unchecked_copy(view: View, member: Member) -> bool:
     if (unit := queries.unit_of(view, member)) is None:
         return False
     # A member can be promoted before its unit's hook ends and publishes anything about it.
-    outdated = unit.token is None or unit.broken or unit.member_id not in (None, member.id)
-    unreported = member.transfers not in ("", unit.checked_transfers)
-    return unit.unchecked_copy or unreported or (member.healthy and outdated)
+    outdated = (
+        unit.disk.token is None or unit.disk.broken or unit.member_id not in (None, member.id)
+    )
+    unreported = member.transfers not in ("", unit.disk.checked_transfers)
+    return unit.disk.unchecked_copy or unreported or (member.healthy and outdated)
 
 
 def compare_members(view: View) -> Steps | None:

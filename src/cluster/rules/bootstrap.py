@@ -19,7 +19,8 @@ from cluster.model.generation import (
 )
 from cluster.model.mode import Stage
 from cluster.model.steps import Steps
-from cluster.model.view import Unit, View
+from cluster.model.unit_record import Unit
+from cluster.model.view import View
 
 RETRY_TIMER = "retry"
 """Key of the timer that delays the next automatic attempt after a failure."""
@@ -75,7 +76,7 @@ def can_never_start(view: View) -> bool:
     able = [
         u
         for u in queries.alive_units(view)
-        if u.last_started < generation.number and queries.is_initial_member(generation, u)
+        if u.progress.last_started < generation.number and queries.is_initial_member(generation, u)
     ]
     return len(able) < queries.quorum(len(generation.initial_members))
 
@@ -119,7 +120,7 @@ def depends_on_backups(view: View) -> bool:
         return False
     if view.mode.stage not in (Stage.NO_CLUSTER, Stage.OWN_CLUSTER):
         return False
-    if view.disk.token is not None or any(unit.token for unit in view.units):
+    if view.disk.token is not None or any(unit.disk.token for unit in view.units):
         return False
     return view.generation is None or quorum_loss.all_data_lost(view)
 
@@ -205,11 +206,15 @@ def list_missing_volumes(units: Sequence[Unit]) -> list[str]:
     Such a volume may have newer data, above all if its member was the last to leave. The voters
     are those that the newest attached data lists. Older data may list members that have left.
     """
-    known = [(unit.facts, unit.stored) for unit in units if unit.facts and unit.stored]
+    known = [
+        (unit.disk.facts, unit.disk.stored)
+        for unit in units
+        if unit.disk.facts and unit.disk.stored
+    ]
     if not known:
         return []
     _, newest = max(known, key=lambda each: each[0])
-    attached = {unit.stored.own for unit in units if unit.stored}
+    attached = {unit.disk.stored.own for unit in units if unit.disk.stored}
     return sorted(name or member for member, name in newest.names if member not in attached)
 
 
@@ -219,7 +224,9 @@ def _from_best(view: View) -> Steps | None:
     The charm never falls back to a unit with older data. Only an operator may choose such a unit.
     """
     chosen = best_survivor(view)
-    if chosen is None or (chosen.failure and view.elapsed(RETRY_TIMER) <= view.policy.quorum_wait):
+    if chosen is None or (
+        chosen.progress.failure and view.elapsed(RETRY_TIMER) <= view.policy.quorum_wait
+    ):
         return None
     return _propose_survivor(view, chosen)
 
@@ -229,7 +236,7 @@ def _propose_survivor(view: View, unit: Unit) -> Steps | None:
         return None
     facts = queries.facts_of(view, unit)
     # `facts` is None if the unit's etcd is running again, so also take the last reported values.
-    reported = view.disk.facts if unit.name == view.me else unit.facts
+    reported = view.disk.facts if unit.name == view.me else unit.disk.facts
     detail = Survivor(
         unit=unit.name,
         size=reported.size if reported is not None else 0,
@@ -262,7 +269,7 @@ def _propose_backup(view: View, detail: SourceDetail) -> Steps | None:
     If a unit has reported a failure, wait for `REFETCH_DELAY` before proposing the restore again.
     A cause such as a full disk can last for days, and each attempt downloads the backup.
     """
-    if any(u.failure for u in view.units) and view.elapsed(RETRY_TIMER) <= REFETCH_DELAY:
+    if any(u.progress.failure for u in view.units) and view.elapsed(RETRY_TIMER) <= REFETCH_DELAY:
         return None
     proposal = Generation(
         queries.next_number(view),

@@ -7,7 +7,8 @@ from cluster.model import steps, upgrade_record
 from cluster.model.generation import Generation, member_name
 from cluster.model.mode import Operation
 from cluster.model.steps import Steps
-from cluster.model.view import Member, Unit, View
+from cluster.model.unit_record import Unit
+from cluster.model.view import Member, View
 from cluster.rules import local_member
 from cluster.upgrade import direct_switch, release_transfer, rollout
 

@@ -72,7 +72,7 @@ def describe_wait(view: View) -> str:
                 "quorum is lost and this unit may have the newest data. To recover from another "
                 f"unit's data, run {wording.action_command(view, 'recover')}"
             )
-        stopped = ", ".join(u.name for u in view.units if u.name != view.me and not u.started)
+        stopped = ", ".join(u.name for u in view.units if u.name != view.me and not u.etcd.started)
         return (
             "there is no quorum and this unit's data may be needed. "
             f"Start the machines of {stopped or 'the other units'}"

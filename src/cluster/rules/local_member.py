@@ -38,7 +38,7 @@ def start_generation(view: View) -> Steps | None:
     generation = view.generation
     if generation is None or not view.ready or view.disk.token is not None:
         return None
-    if queries.own_unit(view).last_started >= generation.number:
+    if queries.own_unit(view).progress.last_started >= generation.number:
         return None
     if generation.source is generation_model.Source.PREVIOUS:
         if generation.token not in view.disk.retained:
@@ -70,7 +70,10 @@ def may_bootstrap(view: View, generation: Generation) -> bool:
     member has never started.
     """
     own = queries.own_unit(view)
-    if not queries.is_initial_member(generation, own) or own.last_started >= generation.number:
+    if (
+        not queries.is_initial_member(generation, own)
+        or own.progress.last_started >= generation.number
+    ):
         return False
     made = (
         generation.source is generation_model.Source.NEW or generation.token in view.disk.prepared

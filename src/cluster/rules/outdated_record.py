@@ -12,7 +12,8 @@ from cluster.analysis import data_gate, queries, revision_bump
 from cluster.model import steps
 from cluster.model.generation import Generation, InitialMember, Rollback, Source
 from cluster.model.steps import Steps
-from cluster.model.view import Service, Unit, View
+from cluster.model.unit_record import Unit
+from cluster.model.view import Service, View
 
 
 def build_record(outdated: Generation | None, units: Sequence[Unit]) -> Generation:
@@ -42,7 +43,7 @@ def build_record(outdated: Generation | None, units: Sequence[Unit]) -> Generati
 
 def find_holders(token: str, units: Sequence[Unit]) -> list[Unit]:
     """Return the units that report having the data with this token."""
-    return [u for u in units if token in (u.token, u.ahead and u.ahead.token)]
+    return [u for u in units if token in (u.disk.token, u.cluster.ahead and u.cluster.ahead.token)]
 
 
 def follow_disks(view: View) -> Steps | None:

@@ -83,10 +83,10 @@ def withdraw(view: View) -> Steps | None:
         return (steps.Propose(None, reason),)
     for initial_member in proposal.initial_members:
         unit = view.unit(initial_member.unit)
-        if unit and (failure := unit.failure_of(proposal.token)):
+        if unit and (failure := unit.progress.failure_of(proposal.token)):
             return (steps.Propose(None, f"{unit.name}: {failure.reason}"),)
     if apart := direct_switch.version_conflict(
-        u for u in view.units if u.prepared == proposal.token
+        u for u in view.units if u.disk.prepared == proposal.token
     ):
         return (steps.Propose(None, apart),)
     left = tuple(f for f in proposal.initial_members if _is_still_available(view, f))
@@ -129,7 +129,7 @@ def rollback_token(view: View) -> str:
     """
     token = view.generation.detail.previous_token if view.generation is not None else ""
     held = {view.disk.token, *view.disk.retained}
-    held |= {each for unit in view.units for each in (unit.token, unit.retained)}
+    held |= {each for unit in view.units for each in (unit.disk.token, unit.disk.retained)}
     return token if token in held else ""
 
 
@@ -144,14 +144,16 @@ def roll_back(view: View) -> Steps | None:
     if generation is None or generation.confirmed or not generation.is_restored:
         return None
     token = rollback_token(view)
-    failed = [u for u in view.units if u.failure_of(generation.token)]
+    failed = [u for u in view.units if u.progress.failure_of(generation.token)]
     silent = view.etcd.members is None and not queries.others_saw_quorum(view)
     undecided = view.etcd.held or view.initial_members_started
     late = view.is_confirm_overdue and silent and not undecided
     if not token or not (failed or late):
         return None
     reason = (
-        f"{failed[0].name}: {failed[0].failure.reason}" if failed and failed[0].failure else ""
+        f"{failed[0].name}: {failed[0].progress.failure.reason}"
+        if failed and failed[0].progress.failure
+        else ""
     )
     previous = Generation(
         generation.number + 1,
@@ -170,7 +172,7 @@ def roll_back(view: View) -> Steps | None:
 def units_on_old_data(view: View) -> list[str]:
     """Return the other units that still report having the data from before the restore."""
     token = view.generation.detail.previous_token if view.generation else ""
-    return [u.name for u in view.units if u.name != view.me and token and u.token == token]
+    return [u.name for u in view.units if u.name != view.me and token and u.disk.token == token]
 
 
 def _timeout_reason(view: View) -> str:
@@ -205,7 +207,7 @@ def confirm(view: View) -> Steps | None:
         return None
     if view.old_members_serving and not view.is_confirm_overdue:
         return None
-    if rollback_token(view) and any(u.failure_of(generation.token) for u in view.units):
+    if rollback_token(view) and any(u.progress.failure_of(generation.token) for u in view.units):
         return None
     healthy = view.is_confirm_overdue or _initial_members_healthy(view, generation)
     seen = view.etcd.members is not None and healthy
@@ -227,7 +229,7 @@ def prepare(view: View) -> Steps | None:
         return None
     if proposal.number != queries.next_number(view) or proposal.token in view.disk.prepared:
         return None
-    if queries.own_unit(view).failure_of(proposal.token):
+    if queries.own_unit(view).progress.failure_of(proposal.token):
         return None
     if proposal.source is generation_model.Source.SURVIVOR:
         if view.etcd.members is not None:
@@ -332,7 +334,7 @@ def is_prepared(view: View, name: str) -> bool:
     if name == view.me:
         return view.proposal.token in view.disk.prepared
     unit = view.unit(name)
-    return unit is not None and unit.prepared == view.proposal.token
+    return unit is not None and unit.disk.prepared == view.proposal.token
 
 
 def _drop_initial_members(

@@ -9,7 +9,8 @@ from __future__ import annotations
 from cluster.analysis import queries, reboots, routing
 from cluster.model import steps
 from cluster.model.steps import Steps
-from cluster.model.view import Member, Service, Unit, View
+from cluster.model.unit_record import Unit
+from cluster.model.view import Member, Service, View
 from cluster.rules import local_member, stalls
 from cluster.upgrade import preflight, rollout
 
@@ -41,7 +42,7 @@ def grant_lock(view: View) -> Steps | None:
         return None
     if queries.any_unit_leaving(view):
         waiting = [u for u in waiting if u in hung or _moved_out_of_reach(view, u)]
-    cut_off = [u for u in queries.alive_units(view) if u.cut_off]
+    cut_off = [u for u in queries.alive_units(view) if u.etcd.cut_off]
     # A hung member goes first: every other change waits for it to be healthy.
     for candidate in sorted(waiting, key=lambda u: u not in hung):
         if candidate not in hung and any(u is not candidate for u in cut_off):
@@ -80,7 +81,9 @@ def _is_stale_raft_leader(view: View, unit: Unit) -> bool:
 def timer_keys(view: View) -> tuple[str, ...]:
     """Return the keys of the restart lock's timers that should be running."""
     held = (queries.lock_timer_key(view),) if queries.lock_holder(view) else ()
-    waits = view.leader and any(u.stale and _is_stale_raft_leader(view, u) for u in view.units)
+    waits = view.leader and any(
+        u.etcd.stale and _is_stale_raft_leader(view, u) for u in view.units
+    )
     return (*held, _REPORT_TIMER) if waits else held
 
 

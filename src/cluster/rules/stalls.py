@@ -1,7 +1,7 @@
 """Rules and messages for a member that runs but serves no reads.
 
-The member's own unit diagnoses the stall and publishes it as `Unit.fault`. A stalled member gives
-up raft leadership. A hung member is also restarted, under the restart lock and at most
+The member's own unit diagnoses the stall and publishes it as `EtcdReport.fault`. A stalled member
+gives up raft leadership. A hung member is also restarted, under the restart lock and at most
 `RESTART_LIMIT` times an hour.
 """
 
@@ -11,7 +11,8 @@ from cluster.analysis import absence, queries, wording
 from cluster.model import steps
 from cluster.model.generation import member_name
 from cluster.model.steps import Steps
-from cluster.model.view import Fault, Member, Unit, View
+from cluster.model.unit_record import Fault, Unit
+from cluster.model.view import Member, View
 from cluster.rules import local_member
 from values import juju_run
 
@@ -26,7 +27,7 @@ _CAUSES = {
 
 def needs_restart(view: View, unit: Unit) -> bool:
     """Return whether the unit's member is hung and may still be restarted."""
-    if unit.fault is not Fault.HUNG or unit.hung_restarts >= RESTART_LIMIT:
+    if unit.etcd.fault is not Fault.HUNG or unit.etcd.hung_restarts >= RESTART_LIMIT:
         return False
     member = queries.member_of(view, unit)
     return queries.has_committed_data(view, unit) and (member is None or not member.healthy)
@@ -78,10 +79,12 @@ def _transfer(view: View, member: Member) -> Steps:
 
 def needs_operator(view: View, unit: Unit) -> bool:
     """Return whether the unit's member is hung and the charm will not restart it."""
-    if unit.fault is not Fault.HUNG:
+    if unit.etcd.fault is not Fault.HUNG:
         return False
     member = queries.member_of(view, unit)
-    return unit.hung_restarts >= RESTART_LIMIT or not (member is None or can_spare(view, member))
+    return unit.etcd.hung_restarts >= RESTART_LIMIT or not (
+        member is None or can_spare(view, member)
+    )
 
 
 def describe_member(view: View, member: Member) -> str:
@@ -94,17 +97,17 @@ def describe_member(view: View, member: Member) -> str:
 
 def describe_unit(view: View, unit: Unit) -> str:
     """Return a status message if the unit reports a stall, otherwise an empty string."""
-    if unit.fault not in _CAUSES:
+    if unit.etcd.fault not in _CAUSES:
         return ""
-    if unit.fault is Fault.SLOW_DISK:
+    if unit.etcd.fault is Fault.SLOW_DISK:
         advice = (
             f"Check the disk of {unit.name} with {juju_run.quoted(unit.name, 'check-machine')}"
         )
-    elif unit.fault is Fault.BUSY:
+    elif unit.etcd.fault is Fault.BUSY:
         advice = "Wait for it to finish"
-    elif unit.hung_restarts >= RESTART_LIMIT:
+    elif unit.etcd.hung_restarts >= RESTART_LIMIT:
         advice = (
-            f"{unit.hung_restarts} restarts did not help. "
+            f"{unit.etcd.hung_restarts} restarts did not help. "
             f"Check journald, the disk and the network on {unit.name}"
         )
     elif needs_operator(view, unit):
@@ -114,4 +117,4 @@ def describe_unit(view: View, unit: Unit) -> str:
         )
     else:
         advice = "The charm will restart it"
-    return f"{member_name(unit.name)} {_CAUSES[unit.fault]}. {advice}"
+    return f"{member_name(unit.name)} {_CAUSES[unit.etcd.fault]}. {advice}"

@@ -31,7 +31,7 @@ def list_advisories(view: View) -> tuple[Advisory, ...]:
 
 def _check_restarts(view: View) -> Iterator[Advisory]:
     """Name the units that have yet to restart, unless a CA rotation reports that itself."""
-    pending = [unit.name for unit in queries.alive_units(view) if unit.stale]
+    pending = [unit.name for unit in queries.alive_units(view) if unit.etcd.stale]
     if pending and not rotation.needs_restarts(view):
         yield Advisory(
             Topic.RESTART,

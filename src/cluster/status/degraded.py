@@ -6,7 +6,8 @@ from collections.abc import Iterator
 
 from cluster.analysis import queries, reboots, wording
 from cluster.model import generation
-from cluster.model.view import Member, PeerPort, Unit, View
+from cluster.model.unit_record import Unit
+from cluster.model.view import Member, PeerPort, View
 from cluster.rules import stalls
 
 
@@ -104,7 +105,7 @@ def _describe_on_running_machine(view: View, member: Member, unit: Unit) -> str:
         return f"{name} is stopped, or a firewall rejects its peer port. {advice}"
     if member.peer_port is PeerPort.SILENT:
         return f"{name} is hung or still loading its data. {advice}"
-    if not unit.started or not queries.has_committed_data(view, unit):
+    if not unit.etcd.started or not queries.has_committed_data(view, unit):
         return f"{name} is starting"  # If that fails, its own unit's status gives the cause.
     return f"{name} is starting, or its client port is blocked. {advice}"
 
@@ -128,7 +129,7 @@ def _moved_without_restart(view: View) -> list[Unit]:
 
 def _unit_problems(view: View) -> Iterator[str]:
     units = queries.alive_units(view)
-    if cut_off := [u.name for u in units if u.cut_off]:
+    if cut_off := [u.name for u in units if u.etcd.cut_off]:
         yield (
             f"{wording.join_names(cut_off)} cannot connect to other members, so rolling restarts "
             "are paused. Check for a proxy or a firewall on the peer port"

@@ -23,7 +23,8 @@ from cluster.analysis.data_gate import DataVerdict
 from cluster.model import view as view_model
 from cluster.model.generation import Generation, Source, TakeoverPhase, member_name
 from cluster.model.mode import Operation, Role, Stage
-from cluster.model.view import Fault, Service, View
+from cluster.model.unit_record import Fault
+from cluster.model.view import Service, View
 from cluster.rules import alarms, bootstrap, join, leave, restore, stalls
 from cluster.status import degraded, takeover
 from cluster.upgrade import direct_switch, rollout
@@ -247,7 +248,7 @@ def _describe_survivor_choice(view: View, headline: str) -> Status:
             f"{headline}. Waiting for {', '.join(waiting)}. "
             f"To recover without waiting, run {wording.action_command(view, 'recover')}"
         )
-    if best is not None and best.failure is not None:
+    if best is not None and best.progress.failure is not None:
         command = f"{wording.action_command(view, 'recover unit=UNIT')} to use older data"
         if not any(
             u.name != best.name and queries.token_of(view, u) for u in queries.alive_units(view)
@@ -255,7 +256,7 @@ def _describe_survivor_choice(view: View, headline: str) -> Status:
             command = wording.action_command(view, _PREVIEW_RESTORE)
         return State.NOT_RECOVERED, (
             f"Recovery from the newest data ({best.name}) failed: "
-            f"{best.failure.reason}. The data is unchanged. Retrying every minute. "
+            f"{best.progress.failure.reason}. The data is unchanged. Retrying every minute. "
             f"Fix the cause, or run {command}"
         )
     return State.RECOVERING, headline
@@ -272,7 +273,7 @@ def _check_full_disks(view: View) -> Status | None:
     if view.disk.full and queries.has_own_data(view) and (no_quorum or not view.etcd.local_id):
         return State.DOWN, f"etcd cannot run: {view.disk.full}. The data is unchanged"
     others = (u for u in queries.alive_units(view) if u.name != view.me)
-    full = [u.name for u in others if u.disk_full and queries.has_committed_data(view, u)]
+    full = [u.name for u in others if u.disk.disk_full and queries.has_committed_data(view, u)]
     if not (full and no_quorum and queries.quorum_timed_out(view)) or view.etcd.failure:
         return None
     return State.QUORUM_LOST, (
@@ -349,7 +350,7 @@ def _check_data(view: View) -> Status | None:
 
 def _other_unit_has_data(view: View) -> bool:
     others = (u for u in queries.alive_units(view) if u.name != view.me)
-    return any(queries.has_committed_data(view, u) and not u.broken for u in others)
+    return any(queries.has_committed_data(view, u) and not u.disk.broken for u in others)
 
 
 def _check_gate(view: View) -> Status | None:
@@ -575,8 +576,8 @@ def _reconnect_advice(view: View) -> str:
     """Return advice on reconnecting other units that are unreachable but may be healthy."""
     unreported = {u.name for u in queries.unreported_units(view)}
     others = [u for u in view.units if u.name != view.me and u.name not in unreported]
-    hung = [u for u in others if u.fault is Fault.HUNG]
-    down = [u for u in others if not u.started and u not in hung] or ([] if hung else others)
+    hung = [u for u in others if u.etcd.fault is Fault.HUNG]
+    down = [u for u in others if not u.etcd.started and u not in hung] or ([] if hung else others)
     names = ", ".join(u.name for u in down)
     return _sentences(
         *(f"{member_name(u.name)} is hung: see the status of {u.name}" for u in hung),
@@ -588,7 +589,7 @@ def _reconnect_advice(view: View) -> str:
 
 def _describe_quorum_wait(view: View) -> str:
     """Return the message for a short loss of quorum, with its cause if that is known."""
-    causes = [f"{member_name(u.name)} is hung" for u in view.units if u.fault is Fault.HUNG]
+    causes = [f"{member_name(u.name)} is hung" for u in view.units if u.etcd.fault is Fault.HUNG]
     if not causes and (holder := queries.lock_holder(view)):
         causes = [f"{member_name(holder.name)} is restarting"]
     return _sentences("Waiting for quorum", *causes, _firewall_advice(view))
@@ -608,12 +609,15 @@ def _check_quorum(view: View) -> Status | None:
     if (absent := reboots.find_absent(view)) and not reboots.is_overdue(view):
         return State.DEGRADED, f"No quorum while {absent.name} reboots"
     # A new unit may not know the other members' addresses yet.
-    is_new = queries.own_unit(view).last_started < generation.number and view.disk.token is None
+    is_new = (
+        queries.own_unit(view).progress.last_started < generation.number
+        and view.disk.token is None
+    )
     if is_new or not queries.quorum_timed_out(view) or _may_be_loading(view, generation):
         return State.JOINING if is_new else State.DEGRADED, _describe_quorum_wait(view)
     recover = wording.action_command(view, "recover")
     if moved := quorum_loss.units_with_new_addresses(view):
-        known = ", ".join(u.registered_peer_url for u in moved if u.registered_peer_url)
+        known = ", ".join(u.etcd.registered_peer_url for u in moved if u.etcd.registered_peer_url)
         advice = f"Restore the old addresses ({known}), or run" if known else "Run"
         return State.QUORUM_LOST, f"No quorum: all members have new addresses. {advice} {recover}"
     advice = _reconnect_advice(view)
@@ -636,7 +640,7 @@ def _check_overdue_restore(view: View, generation: Generation) -> Status | None:
         return None
     token = generation.token
     advice = _reconnect_advice(view)
-    failures = [f"{u.name}: {f.reason}" for u in view.units if (f := u.failure_of(token))]
+    failures = [f"{u.name}: {f.reason}" for u in view.units if (f := u.progress.failure_of(token))]
     why = f" ({'; '.join(failures)})" if failures else ""
     return State.QUORUM_LOST, _sentences(
         f"The restored cluster has no quorum{why}, and there is no old data to roll back to",
@@ -723,7 +727,11 @@ def _firewall_advice(view: View) -> str:
     others = [u for u in view.units if u.name != view.me and queries.has_committed_data(view, u)]
     own = queries.own_unit(view)
     if not quorum_loss.never_served(view):
-        others = [] if own.last_started else [u for u in others if u.started and not u.no_quorum]
+        others = (
+            []
+            if own.progress.last_started
+            else [u for u in others if u.etcd.started and not u.cluster.no_quorum]
+        )
     if not others or not own.client_url or not own.peer_url:
         return ""
     client, peer = (url.rpartition(":")[2] for url in (own.client_url, own.peer_url))

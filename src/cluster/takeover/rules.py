@@ -4,7 +4,7 @@ The old cluster is someone's production. So while old members exist, the planner
 of rules (`cluster.plan`), none of which repairs, restores or upgrades anything. An old member is
 removed only after the operator has asked to finish.
 
-Each unit publishes a report (`Unit.takeover`) that names the phase which it has seen, and any
+Each unit publishes `ClusterReport.takeover`, which names the phase that it has seen, and any
 reason why it cannot join. A phase that depends on all units ends only when all have reported it.
 """
 
@@ -18,7 +18,8 @@ from cluster.analysis import queries, wording
 from cluster.model import steps, versions
 from cluster.model.generation import Generation, Source, Takeover, TakeoverPhase
 from cluster.model.steps import Steps
-from cluster.model.view import Member, Releases, Service, Unit, View
+from cluster.model.unit_record import ClusterReport
+from cluster.model.view import Member, Releases, Service, View
 from cluster.rules import join, local_member, rolling_restart
 from cluster.upgrade import release_transfer
 
@@ -34,14 +35,14 @@ def report_key(record: Generation | None) -> str:
     return f"{record.number}.{record.takeover.phase.value}"
 
 
-def has_reported(record: Generation | None, unit: Unit) -> bool:
+def has_reported(record: Generation | None, cluster: ClusterReport) -> bool:
     """Return whether the unit has run a hook in the current phase."""
-    return unit.takeover is not None and unit.takeover.of == report_key(record)
+    return cluster.takeover is not None and cluster.takeover.of == report_key(record)
 
 
 def join_problem(view: View) -> str:
     """Return the precondition that keeps this unit from joining, or ""."""
-    report = queries.own_unit(view).takeover
+    report = queries.own_unit(view).cluster.takeover
     return report.reason if report else ""
 
 
@@ -65,7 +66,8 @@ def awaited_units(view: View) -> list[str]:
     return [
         unit.name
         for unit in view.units
-        if not has_reported(view.generation, unit) or (cancelling and unit.token is not None)
+        if not has_reported(view.generation, unit.cluster)
+        or (cancelling and unit.disk.token is not None)
     ]
 
 
@@ -132,7 +134,7 @@ def join_old_cluster(view: View) -> Steps | None:
         return None  # It joins when the old members are gone, unless their removal needs it.
     if view.disk.token is not None or not view.ready or view.etcd.members is None:
         return None
-    if not has_reported(record, queries.own_unit(view)) or join_problem(view):
+    if not has_reported(record, queries.own_unit(view).cluster) or join_problem(view):
         return None
     if fetch := join.obtain_release(view):
         return fetch
@@ -226,8 +228,8 @@ def may_have_member(view: View) -> bool:
     """Return whether the cluster may list a member of this unit, even if its data is lost."""
     own = queries.own_unit(view)
     record = view.generation
-    joined = record is not None and own.last_started >= record.number
-    return joined or own.joins > 0 or queries.has_own_data(view)
+    joined = record is not None and own.progress.last_started >= record.number
+    return joined or own.progress.joins > 0 or queries.has_own_data(view)
 
 
 def withdraw(view: View) -> Steps | None:
@@ -290,10 +292,10 @@ def unit_problems(view: View) -> dict[str, str]:
     for unit in view.units:
         if not unit.alive:
             found[unit.name] = "It is being removed. Wait until it is gone"
-        elif unit.takeover is None or not has_reported(view.generation, unit):
+        elif unit.cluster.takeover is None or not has_reported(view.generation, unit.cluster):
             found[unit.name] = "It has not checked the old cluster yet. See `juju status`"
-        elif unit.takeover.reason:
-            found[unit.name] = unit.takeover.reason
+        elif unit.cluster.takeover.reason:
+            found[unit.name] = unit.cluster.takeover.reason
     return found
 
 

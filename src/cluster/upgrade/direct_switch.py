@@ -13,7 +13,8 @@ from cluster.analysis import queries, quorum_loss
 from cluster.model import steps, upgrade_record, versions
 from cluster.model.mode import Stage
 from cluster.model.steps import Steps
-from cluster.model.view import Service, Unit, View
+from cluster.model.unit_record import InstalledReport, Unit
+from cluster.model.view import Service, View
 from cluster.upgrade import preflight, release_transfer, rollout
 
 
@@ -31,7 +32,9 @@ def switch_empty_unit(view: View) -> Steps | None:
         return None
     if not release_transfer.is_compatible(view, here.offered):
         return None
-    common = here.offered in {unit.release for unit in view.units} or _only_backups_remain(view)
+    common = here.offered in {
+        unit.installed.release for unit in view.units
+    } or _only_backups_remain(view)
     # An attempt to restore later data must not decide what an empty cluster starts with.
     unused = view.generation is None and {here.active, here.offered} <= set(here.bundled)
     common = common or (unused and view.proposal is None)
@@ -48,7 +51,7 @@ def switch_empty_unit(view: View) -> Steps | None:
 def switch_for_volume(view: View) -> Steps | None:
     """Switch a new unit to the release for its attached volume, if its own cannot read that."""
     here = view.releases
-    if view.disk.token is None or queries.own_unit(view).last_started:
+    if view.disk.token is None or queries.own_unit(view).progress.last_started:
         return None
     active, data, offered = map(versions.minor_of, (here.active, here.data, here.offered))
     return (steps.Switch(here.offered),) if active < data == offered else None
@@ -132,19 +135,22 @@ def may_prepare_again(view: View, token: str) -> bool:
     The leader compared the releases before it committed the restore. But a unit that has lost its
     disk since then may have taken a newly attached release.
     """
-    others = [u for u in view.units if u.name != view.me and u.prepared == token]
-    own = Unit(view.me, release=view.releases.active)
+    others = [u for u in view.units if u.name != view.me and u.disk.prepared == token]
+    own = Unit(view.me, installed=InstalledReport(release=view.releases.active))
     return not has_incompatible_release(view) and not version_conflict([own, *others])
 
 
 def version_conflict(units: Iterable[Unit]) -> str:
     """Return why these units' releases cannot form one cluster, or "" if they can."""
-    reported = sorted((u for u in units if u.release), key=lambda u: versions.minor_of(u.release))
-    minors = [versions.minor_of(unit.release) for unit in reported]
+    reported = sorted(
+        (u for u in units if u.installed.release),
+        key=lambda u: versions.minor_of(u.installed.release),
+    )
+    minors = [versions.minor_of(unit.installed.release) for unit in reported]
     if not reported or minors[-1] <= (minors[0][0], minors[0][1] + 1):
         return ""
     low, high = (
-        f"{u.name} has etcd {upgrade_record.version_of(u.release)}"
+        f"{u.name} has etcd {upgrade_record.version_of(u.installed.release)}"
         for u in (reported[0], reported[-1])
     )
     return (

@@ -18,7 +18,8 @@ from cluster.analysis import conflicts, queries, wording
 from cluster.model import upgrade_record, versions
 from cluster.model.actions import Flag
 from cluster.model.mode import RESTORES, Operation
-from cluster.model.view import Member, Unit, View
+from cluster.model.unit_record import InstalledReport, Unit
+from cluster.model.view import Member, View
 
 FIRST_DOWNGRADABLE = (3, 6)
 """The first minor version that can convert its data for the previous one."""
@@ -41,11 +42,11 @@ class UpgradeCheck(msgspec.Struct, frozen=True):
 
 def staged_release(view: View) -> str:
     """Return the new etcd release that every unit has unpacked or runs, or "" if there is none."""
-    if not any(unit.staged for unit in view.units):
+    if not any(unit.installed.staged for unit in view.units):
         return ""
     units = upgrade_units(view)
-    found = {unit.staged or unit.release for unit in units}
-    return found.pop() if len(found) == 1 and any(unit.staged for unit in units) else ""
+    found = {unit.installed.staged or unit.installed.release for unit in units}
+    return found.pop() if len(found) == 1 and any(unit.installed.staged for unit in units) else ""
 
 
 def route(view: View) -> tuple[str, ...]:
@@ -56,13 +57,15 @@ def route(view: View) -> tuple[str, ...]:
     """
     units = upgrade_units(view)
     runs = lowest_release(view)
-    highest = max((versions.minor_of(unit.release) for unit in units), default=(0, 0))
-    shared = [r for r in view.releases.bundled if all(r in unit.bundled for unit in units)]
+    highest = max((versions.minor_of(unit.installed.release) for unit in units), default=(0, 0))
+    shared = [
+        r for r in view.releases.bundled if all(r in unit.installed.bundled for unit in units)
+    ]
     ahead = [r for r in shared if versions.is_later(r, runs) and versions.minor_of(r) >= highest]
     if not (goal := staged_release(view)):
         here = view.releases
         has_resource = not here.packaged and here.offered not in here.bundled
-        if has_resource or not units or any(unit.staged for unit in units):
+        if has_resource or not units or any(unit.installed.staged for unit in units):
             return ()
         if view.downgrade:
             back = (r for r in shared if versions.minor_of(r) == versions.DEFAULT_MINOR)
@@ -136,7 +139,9 @@ def upgrade_units(view: View) -> list[Unit]:
 def _staging_problem(view: View) -> str:
     if route(view):
         return ""
-    staged = {unit.name: upgrade_record.version_of(unit.staged) for unit in upgrade_units(view)}
+    staged = {
+        unit.name: upgrade_record.version_of(unit.installed.staged) for unit in upgrade_units(view)
+    }
     if not any(staged.values()):
         return f"no new etcd release is attached. {_describe_next_release(view)}"
     releases = ", ".join(f"{name} {release or 'none'}" for name, release in staged.items())
@@ -165,7 +170,9 @@ def _path_problem(view: View) -> str:
     releases = route(view)
     runs = lowest_release(view)
     if releases and versions.minor_of(releases[0]) < versions.minor_of(runs):
-        runs = max((runs, *(u.release for u in upgrade_units(view))), key=versions.minor_of)
+        runs = max(
+            (runs, *(u.installed.release for u in upgrade_units(view))), key=versions.minor_of
+        )
     problems = map(_step_problem, (runs, *releases), releases)
     return next((problem for problem in problems if problem), "")
 
@@ -235,7 +242,11 @@ def lowest_release(view: View) -> str:
 
     The result lacks the digest if it comes from a member's status rather than a unit's databag.
     """
-    releases = [u.release for u in view.units if u.release and queries.has_committed_data(view, u)]
+    releases = [
+        u.installed.release
+        for u in view.units
+        if u.installed.release and queries.has_committed_data(view, u)
+    ]
     releases += [m.version for m in view.etcd.members or () if m.version]
     return min(
         releases, key=lambda each: (versions.parse(each) or (), "-" not in each), default=""
@@ -254,13 +265,18 @@ def all_healthy(view: View) -> bool:
         and view.etcd.leader is not None
         and not view.etcd.alarms
         and all(queries.is_caught_up(view, member) for member in members)
-        and all(unit is not None and runs_reported_release(member, unit) for member, unit in units)
+        and all(
+            unit is not None and runs_reported_release(member, unit.installed)
+            for member, unit in units
+        )
     )
 
 
-def runs_reported_release(member: Member, unit: Unit) -> bool:
+def runs_reported_release(member: Member, installed: InstalledReport) -> bool:
     """Return whether the member's version matches its unit's release, if the unit reports one."""
-    return not unit.release or versions.parse(member.version) == versions.parse(unit.release)
+    return not installed.release or versions.parse(member.version) == versions.parse(
+        installed.release
+    )
 
 
 def marked_members(view: View, release: str) -> list[Member]:
@@ -275,5 +291,5 @@ def marked_members(view: View, release: str) -> list[Member]:
     """
     if versions.minor_of(release) < MARKS_OBEYED_SINCE:
         return []
-    marked = {member_id for unit in view.units for member_id in unit.marked_removed}
+    marked = {member_id for unit in view.units for member_id in unit.installed.marked_removed}
     return [member for member in view.etcd.members or () if member.id in marked]

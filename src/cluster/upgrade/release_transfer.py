@@ -34,9 +34,11 @@ def members_release(view: View) -> str:
     members = [m for m in view.etcd.members or () if versions.minor_of(m.version) == lowest]
     pairs = [(member, queries.unit_of(view, member)) for member in members]
     found = {
-        u.release
+        u.installed.release
         for m, u in pairs
-        if u is not None and u.release and preflight.runs_reported_release(m, u)
+        if u is not None
+        and u.installed.release
+        and preflight.runs_reported_release(m, u.installed)
     }
     return min(found, key=lambda r: (not is_known_good(view, r), versions.parse(r), r), default="")
 
@@ -68,11 +70,13 @@ def fetch_release(view: View) -> Steps | None:
         return None
     if release in (here.offered, here.previous, *here.bundled):
         return (steps.Switch(release),)
-    if queries.own_unit(view).requested_release != release:
+    if queries.own_unit(view).rollout.requested_release != release:
         return (steps.RequestRelease(release),)
     healthy = (u for u in queries.alive_units(view) if queries.is_healthy(view, u.name))
     offers = tuple(
-        u.release_offer for u in healthy if u.release_offer and u.release_offer.release == release
+        u.rollout.release_offer
+        for u in healthy
+        if u.rollout.release_offer and u.rollout.release_offer.release == release
     )
     return (steps.FetchRelease(offers),) if offers else None
 
@@ -85,9 +89,11 @@ def serve_release(view: View) -> Steps | None:
     """
     here = view.releases
     requested = any(
-        u.requested_release == here.active and u.alive for u in view.units if u.requested_release
+        u.rollout.requested_release == here.active and u.alive
+        for u in view.units
+        if u.rollout.requested_release
     )
     if not requested or view.disk.token is None:
         return (steps.StopServingRelease(),) if here.served else None
-    offer = queries.own_unit(view).release_offer
+    offer = queries.own_unit(view).rollout.release_offer
     return None if offer and offer.release == here.active else (steps.ServeRelease(here.active),)

@@ -22,8 +22,9 @@ from cluster.analysis import queries, wording
 from cluster.model import steps, upgrade_record, versions
 from cluster.model.advisory import Advisory, Topic
 from cluster.model.steps import Steps
+from cluster.model.unit_record import InstalledReport, RolloutReport, Unit
 from cluster.model.upgrade_record import Upgrade
-from cluster.model.view import Service, Unit, View
+from cluster.model.view import Service, View
 from cluster.upgrade import preflight
 
 Phase = upgrade_record.UpgradePhase
@@ -63,23 +64,23 @@ def _was_tried(record: Upgrade | None, release: str) -> bool:
 def target_release(view: View, unit: Unit) -> str:
     """Return the release that the unit should switch to, or "" if it keeps its current one."""
     record = current_record(view)
-    if record is None or not unit.release or _failed_on(record, unit):
+    if record is None or not unit.installed.release or _failed_on(record, unit.rollout):
         return ""
     if (
         record.phase is Phase.ROLLING
-        and unit.checked_upgrade == record.number
-        and unit.release != record.to
+        and unit.rollout.checked_upgrade == record.number
+        and unit.installed.release != record.to
     ):
-        return "" if _runs_later_patch(record, unit) else record.to
-    if record.phase is Phase.RETURNING and unit.release == record.to:
-        return unit.previous_release
+        return "" if _runs_later_patch(record, unit.installed) else record.to
+    if record.phase is Phase.RETURNING and unit.installed.release == record.to:
+        return unit.installed.previous_release
     return ""
 
 
-def _runs_later_patch(record: Upgrade, unit: Unit) -> bool:
+def _runs_later_patch(record: Upgrade, installed: InstalledReport) -> bool:
     """Return whether the unit has already moved from the target release to a later patch."""
-    return unit.staged != record.to == unit.previous_release and versions.is_later_patch(
-        unit.release, record.to
+    return installed.staged != record.to == installed.previous_release and versions.is_later_patch(
+        installed.release, record.to
     )
 
 
@@ -89,8 +90,10 @@ def _can_roll_back(view: View) -> bool:
     If the cluster version is unknown, assume that it is the version of the running release.
     """
     own = queries.own_unit(view)
-    data = versions.minor_of(view.releases.data or own.release)
-    return bool(own.previous_release) and data <= versions.minor_of(own.previous_release)
+    data = versions.minor_of(view.releases.data or own.installed.release)
+    return bool(own.installed.previous_release) and data <= versions.minor_of(
+        own.installed.previous_release
+    )
 
 
 def needs_restart(view: View, unit: Unit) -> bool:
@@ -118,7 +121,7 @@ def needs_new_member(view: View, unit: Unit) -> bool:
     return (
         queries.member_of(view, unit) in preflight.marked_members(view, record.to)
         and len(queries.voters(view)) >= max(len(view.units), 2)
-        and unit.joins < view.policy.join_limit
+        and unit.progress.joins < view.policy.join_limit
         and not preflight.conflicting_change(view)
     )
 
@@ -156,7 +159,9 @@ def may_get_lock(view: View, unit: Unit) -> bool:
 
 def _has_begun(view: View, record: Upgrade) -> bool:
     """Return whether any member has already restarted for the upgrade."""
-    return record.phase is Phase.RETURNING or any(u.release == record.to for u in view.units)
+    return record.phase is Phase.RETURNING or any(
+        u.installed.release == record.to for u in view.units
+    )
 
 
 def restart_order(view: View, units: list[Unit]) -> list[Unit]:
@@ -170,7 +175,7 @@ def restart_order(view: View, units: list[Unit]) -> list[Unit]:
     if record is None:
         return units
     if record.phase is Phase.RETURNING:
-        units = sorted(units, key=lambda u: -u.released_lock)
+        units = sorted(units, key=lambda u: -u.progress.released_lock)
     return sorted(units, key=lambda u: not queries.needs_config_restart(view, u))
 
 
@@ -196,8 +201,10 @@ def healthy_timer_key(view: View) -> str:
     record = current_record(view)
     if record is None:
         return ""
-    done = sum(unit.release == record.to for unit in view.units)
-    return f"upgrade:{record.number}:{max(unit.released_lock for unit in view.units)}:{done}"
+    done = sum(unit.installed.release == record.to for unit in view.units)
+    return (
+        f"upgrade:{record.number}:{max(unit.progress.released_lock for unit in view.units)}:{done}"
+    )
 
 
 def start_timer_key(record: Upgrade) -> str:
@@ -221,7 +228,7 @@ def timer_keys(view: View) -> tuple[str, ...]:
     keys = [healthy_timer_key(view)] if preflight.all_healthy(view) else []
     if record.phase in (Phase.CHECKING, Phase.DOWNGRADING_STORAGE):
         keys += [] if record.paused else [preparation_timer_key(record)]
-    elif view.etcd.local_id is None and queries.own_unit(view).release == record.to:
+    elif view.etcd.local_id is None and queries.own_unit(view).installed.release == record.to:
         keys.append(start_timer_key(record))
     return tuple(keys)
 
@@ -331,9 +338,9 @@ def blocks_joining(view: View) -> bool:
 def _next_phase(view: View, record: Upgrade) -> tuple[Phase, str]:
     units = preflight.upgrade_units(view)
     failures = [
-        (u.name, u.upgrade_failure.reason)
+        (u.name, u.rollout.upgrade_failure.reason)
         for u in units
-        if u.upgrade_failure and _failed_on(record, u)
+        if u.rollout.upgrade_failure and _failed_on(record, u.rollout)
     ]
     failure = ": ".join(failures[0]) if failures else ""
     if record.phase in (Phase.CHECKING, Phase.DOWNGRADING_STORAGE):
@@ -357,13 +364,20 @@ def _next_phase(view: View, record: Upgrade) -> tuple[Phase, str]:
 
 def _next_after_preparation(view: View, record: Upgrade, units: list[Unit]) -> tuple[Phase, str]:
     """Return the phase after the dry run or data conversion, and the reason for any failure."""
-    if any(record.to not in (u.staged, u.release, *u.bundled) for u in units):
+    if any(
+        record.to not in (u.installed.staged, u.installed.release, *u.installed.bundled)
+        for u in units
+    ):
         return Phase.FAILED, "another release was attached meanwhile"
     checks = record.phase is Phase.CHECKING
     healthy = preflight.all_healthy(view) and not preflight.conflicting_change(
         view, newcomers=checks
     )
-    late = [u.name for u in units if u.checked_upgrade != record.number and u.release != record.to]
+    late = [
+        u.name
+        for u in units
+        if u.rollout.checked_upgrade != record.number and u.installed.release != record.to
+    ]
     late = [member.name for member in preflight.marked_members(view, record.to)] or late
     if checks and healthy and not late:
         return (Phase.DOWNGRADING_STORAGE if record.is_downgrade else Phase.ROLLING), ""
@@ -398,12 +412,15 @@ def _is_storage_upgraded_again(view: View, record: Upgrade) -> bool:
 
 def _needs_dry_run(record: Upgrade, unit: Unit) -> bool:
     """Return whether the unit could switch to the release, but has not passed its dry run yet."""
-    available = record.to in (unit.staged, *unit.bundled) and unit.release != record.to
-    return available and unit.checked_upgrade != record.number
+    available = (
+        record.to in (unit.installed.staged, *unit.installed.bundled)
+        and unit.installed.release != record.to
+    )
+    return available and unit.rollout.checked_upgrade != record.number
 
 
-def _failed_on(record: Upgrade, unit: Unit) -> bool:
-    return unit.upgrade_failure is not None and unit.upgrade_failure.of == str(record.number)
+def _failed_on(record: Upgrade, rollout: RolloutReport) -> bool:
+    return rollout.upgrade_failure is not None and rollout.upgrade_failure.of == str(record.number)
 
 
 # Rules of each unit.
@@ -415,7 +432,11 @@ def dry_run(view: View) -> Steps | None:
     if record is None or record.phase not in (Phase.CHECKING, Phase.ROLLING):
         return None
     own = queries.own_unit(view)
-    if not _needs_dry_run(record, own) or _failed_on(record, own) or view.etcd.local_id is None:
+    if (
+        not _needs_dry_run(record, own)
+        or _failed_on(record, own.rollout)
+        or view.etcd.local_id is None
+    ):
         return None
     return None if preflight.marked_members(view, record.to) else (steps.DryRun(record),)
 
@@ -431,7 +452,7 @@ def switch_back(view: View) -> Steps | None:
     if record is None or record.phase not in (Phase.ROLLING, Phase.RETURNING):
         return None
     own = queries.own_unit(view)
-    if own.release != record.to or not _can_roll_back(view):
+    if own.installed.release != record.to or not _can_roll_back(view):
         return None
     if view.etcd.service is Service.FAILED:
         reason = view.etcd.failure or view.disk.broken or "etcd exits at start-up"
@@ -441,7 +462,7 @@ def switch_back(view: View) -> Steps | None:
         reason = f"etcd was not ready within {bound:.0f} s"
     else:
         return None
-    return (steps.SwitchBack(record.number, own.previous_release, reason),)
+    return (steps.SwitchBack(record.number, own.installed.previous_release, reason),)
 
 
 def _start_timeout(view: View) -> float:
@@ -458,7 +479,9 @@ def _is_not_up(view: View) -> bool:
     the cause if there are at most two voters, because they cannot have quorum without this member.
     """
     running = view.etcd.service is Service.RUNNING and view.etcd.local_id is None
-    return running and (view.etcd.members is not None or len(queries.own_unit(view).voters) <= 2)
+    return running and (
+        view.etcd.members is not None or len(queries.own_unit(view).cluster.voters) <= 2
+    )
 
 
 # Status messages.
@@ -476,12 +499,12 @@ def describe_progress(view: View) -> str:
     if record.phase is Phase.CHECKING:
         if marked := [m.name for m in preflight.marked_members(view, record.to)]:
             return f"Replacing {wording.join_names(marked)}, which etcd {to} would reject{paused}"
-        done = sum(u.checked_upgrade == record.number for u in units)
+        done = sum(u.rollout.checked_upgrade == record.number for u in units)
         return f"Testing etcd {to} on copies of the data: {done} of {len(units)} units done"
     if record.phase is Phase.DOWNGRADING_STORAGE:
         return f"Converting the data for etcd {to}"
     if record.phase is Phase.ROLLING:
-        done = sum(u.release == record.to for u in units)
+        done = sum(u.installed.release == record.to for u in units)
         verb = "Downgrading" if record.is_downgrade else "Upgrading"
         return f"{verb} etcd to {to}: {done} of {len(units)} units done{paused}"
     previous = upgrade_record.version_of(record.previous)
@@ -497,7 +520,7 @@ def list_advisories(view: View) -> list[Advisory]:
     if not route:
         return []
     tried = _was_tried(record, route[0])
-    left = record is not None and any(unit.release == record.to for unit in view.units)
+    left = record is not None and any(unit.installed.release == record.to for unit in view.units)
     if record is not None and tried and (record.phase is Phase.FAILED or record.reason):
         undone = record.phase is Phase.FAILED and not left
         outcome = "was rolled back" if undone else "runs on only some units"

@@ -16,7 +16,7 @@ from backup.pitr.recovery_points import RecoveryPoints
 from backup.restore import firewall
 from cluster.analysis import data_gate, wording
 from cluster.model.generation import member_name
-from cluster.model.view import DiskFacts, Unit
+from cluster.model.unit_record import DiskFacts, Unit
 from cluster.rules import bootstrap, outdated_record
 from commands.framework import registry
 from commands.framework.action_base import ActionError, ActionHost
@@ -105,19 +105,19 @@ def _find_survivors(node: Node) -> _Survivors:
         return committed is None or token == committed.token
 
     own = node.root.inspect_disk(facts=True)
-    units = [u for u in node.peers.units() if is_current(u.token)]
-    disks = {u.name: u.facts for u in units if u.alive and u.facts}
+    units = [u for u in node.peers.units() if is_current(u.disk.token)]
+    disks = {u.name: u.disk.facts for u in units if u.alive and u.disk.facts}
     if own.facts is not None and is_current(own.token) and not node.peers.dying:
         disks[node.unit] = own.facts
     unreported = [u.name for u in units if u.name not in disks] if committed else []
     if not disks:
         raise ActionError(recover_preview.describe_missing_data(node.application, unreported))
 
-    broken = {u.name for u in units if u.broken}
+    broken = {u.name for u in units if u.disk.broken}
     # A unit's report stays in its databag after its machine has died.
     others = [u for u in units if u.name in disks and u.name != node.unit]
     down = {u.name for u in others if u.peer_url and not firewall.is_machine_up(u.peer_url)}
-    full = {u.name for u in others if u.disk_full} - down
+    full = {u.name for u in others if u.disk.disk_full} - down
     if node.unit in disks and own.full:
         full.add(node.unit)
     return _Survivors(disks, unreported, broken, down, full)
@@ -308,7 +308,7 @@ def _describe_disks(token: str, units: Sequence[Unit]) -> str:
         names = wording.join_names(holders)
         outcome = f"This records the data on {names} as current. {_EFFECT}"
     message = f"Juju's records are older than the units' disks. {outcome}"
-    if silent := [u.name for u in units if not u.ahead]:
+    if silent := [u.name for u in units if not u.cluster.ahead]:
         return (
             f"No newer data was reported by {wording.join_names(silent)}. If a machine or its "
             f"Juju agent is down, bring it back first. {message}"

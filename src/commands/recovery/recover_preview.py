@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from backup import keeper_files
-from cluster.model.view import DiskFacts, Service
+from cluster.model.unit_record import DiskFacts
+from cluster.model.view import Service
 from etcd.admin import formatting
 from etcd.offline import integrity
 from etcd.server import service
@@ -58,7 +59,9 @@ def _members_from_databags(node: Node) -> tuple[dict[str, str], list[str]]:
     if committed is None:
         return {}, []
     urls = {each.unit: each.peer_url for each in committed.initial_members}
-    voters = {name for u in units if u.voters_of == committed.token for name in u.voters}
+    voters = {
+        name for u in units if u.cluster.voters_of == committed.token for name in u.cluster.voters
+    }
     names = sorted((voters or urls.keys()) - {node.unit})
     urls |= {unit.name: unit.peer_url for unit in units if unit.peer_url}
     return {urls[name]: name for name in names if name in urls}, [
@@ -126,7 +129,7 @@ def describe_missing_data(application: str, others: Sequence[str]) -> str:
 
 def damage_warning(node: Node, unit: str, facts: DiskFacts) -> str:
     """Return a warning about recovering from the data of `unit`, or "" if it is sound."""
-    reported = any(each.foreign for each in node.peers.units() if each.name == unit)
+    reported = any(each.disk.foreign for each in node.peers.units() if each.name == unit)
     if node.root.inspect_disk().foreign if unit == node.unit else reported:
         return (
             f"The data of {unit} is not the cluster's own, but was put there by hand. The "
@@ -135,11 +138,11 @@ def damage_warning(node: Node, unit: str, facts: DiskFacts) -> str:
     if unit == node.unit:
         # Check the write-ahead log only if etcd is stopped. A running etcd has already read the
         # log successfully, and is still writing to it.
-        damaged = node.peers.me().broken or (
+        damaged = node.peers.me().disk.broken or (
             service.state() is not Service.RUNNING and integrity.is_wal_damaged(node.root.etcd_dir)
         )
     else:
-        damaged = any(each.broken for each in node.peers.units() if each.name == unit)
+        damaged = any(each.disk.broken for each in node.peers.units() if each.name == unit)
     if not damaged:
         return ""
     if not facts.revision:

@@ -12,7 +12,8 @@ import errors
 from cluster.analysis import wording
 from cluster.maintenance.room import Room
 from cluster.model import versions, view
-from cluster.model.view import Alarm, Fault, Member
+from cluster.model.unit_record import Fault
+from cluster.model.view import Alarm, Member
 from etcd.admin import formatting
 from etcd.client import responses
 from etcd.client.api import Client

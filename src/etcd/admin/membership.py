@@ -7,7 +7,8 @@ from collections.abc import Iterable, Mapping, Sequence
 
 import errors
 from cluster.analysis import absence, queries
-from cluster.model.view import Member, Unit
+from cluster.model.unit_record import Unit
+from cluster.model.view import Member
 from etcd.client.api import Client
 from values.invalid import AmbiguousValueError, InvalidValueError, quote
 

@@ -14,7 +14,7 @@ import msgspec
 import errors
 from cluster.analysis.identity import DataIds
 from cluster.maintenance.room import WAL_FILE, Room
-from cluster.model.view import DiskFacts, StoredMembers
+from cluster.model.unit_record import DiskFacts, StoredMembers
 from etcd.storage import bbolt, bbolt_live, wal
 from etcd.storage.bbolt import FormatError
 from machine import codec, files, state_file, untrusted, users

@@ -15,7 +15,7 @@ import msgspec
 from msgspec import structs
 
 import errors
-from cluster.model.view import Fault
+from cluster.model.unit_record import Fault
 from etcd.client.comparison import Comparison, HashKV
 from etcd.faults import copy_hashes
 from etcd.faults.copy_hashes import Staged

@@ -8,7 +8,7 @@ import time
 import msgspec
 
 import errors
-from cluster.model.view import Fault
+from cluster.model.unit_record import Fault
 from etcd.faults import stall
 from etcd.server import service
 from machine import codec, files, state_file, systemd

@@ -15,7 +15,7 @@ import msgspec
 
 import errors
 from cluster.analysis import queries
-from cluster.model.view import Fault
+from cluster.model.unit_record import Fault
 from etcd.client import metrics, responses
 from etcd.client.api import Client
 

@@ -68,7 +68,7 @@ def reconcile(node: ObservedNode, endpoint: EtcdClients, *, db_related: bool) ->
     """
     # A unit that is being removed, or a new unit, may not see all of the application's relations.
     # If it acted, it would delete users that are still needed.
-    if not node.peers.is_leader() or node.peers.dying or not node.state.me.token:
+    if not node.peers.is_leader() or node.peers.dying or not node.state.me.disk.token:
         return AccessStatus()
     if not node.runs("manage_users"):  # The old cluster must not get any user of ours.
         needs_user = db_related and bool(node.peers.state().get(AUTH_KEY))
@@ -175,7 +175,7 @@ class _Reconcile:
         if needed:
             known = record.read_passwords(self._node.peers)
             self._passwords = {user: known[user] for user in needed & known.keys()}
-        token = self._node.state.me.token or ""
+        token = self._node.state.me.disk.token or ""
         fingerprints = {
             user: record.fingerprint_passwords(self._passwords.get(user, ""), token)
             for user in (DB_USER, *(client.user for client in clients))

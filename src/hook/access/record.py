@@ -64,7 +64,9 @@ def loaded_versions(node: Node) -> list[int]:
 
     Units that have no data or are being removed are left out.
     """
-    return [_reported(node, unit.name) for unit in node.peers.units() if unit.alive and unit.token]
+    return [
+        _reported(node, unit.name) for unit in node.peers.units() if unit.alive and unit.disk.token
+    ]
 
 
 def _reported(node: Node, unit: str) -> int:

@@ -25,7 +25,8 @@ from backup.pitr import archive, auth_history, tail
 from backup.pitr.recovery_points import RecoveryPoints
 from backup.remote import rclone
 from backup.remote.error_map import RemoteError
-from cluster.model.view import Fault, Service
+from cluster.model.unit_record import Fault
+from cluster.model.view import Service
 from errors import BackupError
 from etcd.datadir import inspection
 from etcd.datadir.retained import RetainedData

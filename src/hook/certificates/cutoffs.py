@@ -108,7 +108,7 @@ def update(node: Node, endpoints: Sequence[db.ClientEndpoint]) -> bool:
         connections.SUSPECTS.write(suspects)
     if not remaining:
         node.peers.set_extra(_KEY, listed[-1].id)
-    elif not node.state.me.stale:  # The planner has yet to see that a restart is due.
+    elif not node.state.me.etcd.stale:  # The planner has yet to see that a restart is due.
         node.schedule_reconcile(max(suspects.due - time.monotonic(), 0.0), within=_POLL)
     return bool(remaining)
 
@@ -117,7 +117,9 @@ def advise(node: Node) -> Advisory:
     """Name the units that have not yet ruled out a connection of a revoked client."""
     peers = node.peers
     listed = list_cutoffs(peers)
-    units = [unit.name for unit in peers.units() if unit.alive and unit.token] if listed else []
+    units = (
+        [unit.name for unit in peers.units() if unit.alive and unit.disk.token] if listed else []
+    )
     names = [unit for unit in units if _read_finished(peers, unit) != listed[-1].id]
     return Advisory(
         Topic.REVOKED_CLIENT,

@@ -26,7 +26,7 @@ from tls.ca import Usage
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
-    from cluster.model.view import Unit
+    from cluster.model.unit_record import EtcdReport, Unit
     from hook.context.unit import Node, ObservedNode
     from relations.peer.relation import Peers
 
@@ -81,7 +81,7 @@ def publish(node: ObservedNode, relation: db.Db, *, leader: bool) -> None:
     for number in relation.relation_ids:
         cert, key = _secret_keys(number)
         published = relation.published(number)
-        version = _version(node.state.me, published, units)
+        version = _version(node.state.me.etcd, published, units)
         previous = published.connection_string.split(",") if published else ()
         urls = client_endpoints.client_urls(node, number, previous)
         if cert not in secret or not version or not urls:
@@ -122,14 +122,17 @@ def expiry_times(node: Node) -> dict[str, int]:
     }
 
 
-def _version(me: Unit, published: db.Credentials | None, units: Iterable[Unit]) -> str:
+def _version(own: EtcdReport, published: db.Credentials | None, units: Iterable[Unit]) -> str:
     """Return etcd's version, or "" if no member has started. etcd need not be installed here."""
-    if me.started:
+    if own.started:
         return versions.dotted(service.version())
     if published:
         return published.version
     return next(
-        filter(None, (upgrade_record.version_of(u.release) for u in units if u.started)), ""
+        filter(
+            None, (upgrade_record.version_of(u.installed.release) for u in units if u.etcd.started)
+        ),
+        "",
     )
 
 

@@ -220,7 +220,7 @@ def _of_earlier_ca(node: Node) -> Iterator[Deadline]:
         return
     client = authorities.client
     earlier = client.earlier + authorities.peer.earlier
-    if earlier and any(unit.alive and unit.stale for unit in node.peers.units()):
+    if earlier and any(unit.alive and unit.etcd.stale for unit in node.peers.units()):
         for end in {certificate.validity(pem)[1] for pem in certificate.split(earlier)}:
             yield Deadline(end, "the CA that etcd loaded at its start", _stalled_remedy(node))
     copies = (*certificate.split(client.earlier), client.cert) if client.earlier else ()

@@ -120,7 +120,7 @@ def _awaits_restored_units(node: ObservedNode) -> bool:
     record = node.peers.generation()
     if node.is_periodic or record is None or not record.detail.previous_token:
         return False
-    return any(unit.token == record.detail.previous_token for unit in node.peers.units())
+    return any(unit.disk.token == record.detail.previous_token for unit in node.peers.units())
 
 
 class Keyring:

@@ -55,7 +55,7 @@ def archive_urls(node: Node) -> tuple[str, ...]:
 
 def _ask_members(node: Node) -> Sequence[Member] | None:
     """Return etcd's members, or None. The units' reports can be several hooks behind etcd."""
-    if node.state.me.started:
+    if node.state.me.etcd.started:
         with contextlib.suppress(errors.EtcdError), node.client() as client:
             return client.members().members
     return None
@@ -88,8 +88,10 @@ def voter_urls(node: Node, members: Sequence[Member] | None) -> dict[str, str]:
             for member in members
             if not member.learner and member.client_urls and queries.is_member_of(member, unit)
         }
-    reported = {name for unit in units if unit.started for name in unit.voters}
-    voters = reported or {unit.name for unit in units if unit.started or unit.token is not None}
+    reported = {name for unit in units if unit.etcd.started for name in unit.cluster.voters}
+    voters = reported or {
+        unit.name for unit in units if unit.etcd.started or unit.disk.token is not None
+    }
     return {
         unit.name: unit.client_url for unit in units if unit.client_url and unit.name in voters
     }

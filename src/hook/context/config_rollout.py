@@ -18,7 +18,8 @@ from msgspec import structs
 
 import errors
 from cluster.model.repair import Repair
-from cluster.model.view import Failure, Service, Unit
+from cluster.model.unit_record import ConfigReport, Failure, Unit
+from cluster.model.view import Service
 from etcd.server import config as etcd_config
 from etcd.server import exit_reason, service
 from etcd.server.exit_reason import FailureKind
@@ -54,21 +55,25 @@ _OPTIONS = (FailureKind.ADDRESS, FailureKind.OTHER)
 """The kinds of start-up failure that new options can cause."""
 
 
-def read_settings(raw: Raw, peers: Peers, application: str, me: Unit | None = None) -> Settings:
+def read_settings(
+    raw: Raw, peers: Peers, application: str, own: ConfigReport | None = None
+) -> Settings:
     """Return the settings that this unit should use.
 
-    `raw` is the output of `config-get`. `me` is this unit's record, if it has a rejection that is
+    `raw` is the output of `config-get`. `own` is this unit's report, if it has a rejection that is
     not yet published.
 
     Raises:
         PeerError: the peer relation cannot be read.
     """
     state = peers.state()
-    units = {unit.name: unit for unit in (*peers.units(), me) if unit}.values()
+    reports = {unit.name: unit.config for unit in peers.units()}
+    if own is not None:
+        reports[peers.name] = own
     rejections = [
-        EtcdRejection(*unit.rejected_options, unit.rejected_names)
-        for unit in units
-        if unit.rejected_options
+        EtcdRejection(*report.rejected_options, report.rejected_names)
+        for report in reports.values()
+        if report.rejected_options
     ]
     fingerprint, _, reason = state.get(REFUSED, "").partition(" ")
     if fingerprint:
@@ -98,9 +103,9 @@ def apply_options(node: PreparedNode, *, options_only: bool) -> None:
     Raises:
         SettingsError: etcd rejects the options, and none can take their place.
     """
-    rejection = node.state.me.rejected_options
+    rejection = node.state.me.config.rejected_options
     if rejection and rejection.of != node.settings.requested_fingerprint:
-        node.state.update_me(rejected_options=None, rejected_names=())
+        node.state.update_config(rejected_options=None, rejected_names=())
     started = node.root.stamp() is not None
     if options_only and (
         not started or configurator.FINGERPRINT_FILE.read() == node.settings.fingerprint
@@ -121,8 +126,8 @@ def apply_options(node: PreparedNode, *, options_only: bool) -> None:
         # Revert the settings, or this unit would publish a port that etcd does not listen on.
         wanted = node.settings
         failure = Failure(wanted.requested_fingerprint, str(error))
-        me = structs.replace(node.state.me, rejected_options=failure, rejected_names=())
-        kept = read_settings(node.options, node.peers, node.application, me)
+        own = structs.replace(node.state.me.config, rejected_options=failure, rejected_names=())
+        kept = read_settings(node.options, node.peers, node.application, own)
         kept = structs.replace(kept, problems=wanted.problems)
         _add_problem(node, kept, Problem(tuple(ETCD), str(error)))
         node.schedule_reconcile(RETRY)
@@ -142,7 +147,7 @@ def _configure(node: PreparedNode, *, started: bool) -> None:
                 EtcdConfigurator(node).check_options()
             return
         except errors.OptionsError as error:
-            if node.settings.fingerprint == node.state.me.options:
+            if node.settings.fingerprint == node.state.me.config.options:
                 raise
             log.warning("etcd cannot start with the new options: %s", error)
             _reject(node, *_find_culprits(node, str(error)))
@@ -187,16 +192,17 @@ def _reject(node: Node, reason: str, names: tuple[str, ...] = ()) -> None:
         SettingsError: that would change nothing. No rejection is published.
     """
     rejection = Failure(node.settings.requested_fingerprint, f"{reason} ({node.unit})")
-    me = node.state.me
-    names = (*me.rejected_names, *names) if names else ()
-    me = structs.replace(me, rejected_options=rejection, rejected_names=names)
-    reverted = read_settings(node.options, node.peers, node.application, me)
+    own = node.state.me.config
+    names = (*own.rejected_names, *names) if names else ()
+    own = structs.replace(own, rejected_options=rejection, rejected_names=names)
+    reverted = read_settings(node.options, node.peers, node.application, own)
     if reverted.fingerprint == node.settings.fingerprint:
         raise SettingsError(
             f"etcd cannot start with these options: {rejection.reason}. Nothing was changed. "
             f"Set other values with `juju config {node.application}`"
         )
-    node.state.me, node.state.settings = me, reverted
+    node.state.update_me(config=own)
+    node.state.settings = reverted
     summary = f"returned to the previous options on {node.unit}"
     repair_log.update(node, Repair(int(time.time()), "options", summary, reason))
 
@@ -209,13 +215,13 @@ def retry_rejected(node: Node) -> None:
     cost another restart.
     """
     wanted = node.settings.rejected
-    if wanted is None or node.state.me.rejected_options is None:
+    if wanted is None or node.state.me.config.rejected_options is None:
         return
     if FAILED.read() == wanted.fingerprint:
         return
     try:
         _check(node, wanted)
-        node.state.update_me(rejected_options=None, rejected_names=())
+        node.state.update_config(rejected_options=None, rejected_names=())
     except errors.EtcdError as error:
         log.info("etcd still cannot start with the new options: %s", error)
 
@@ -225,7 +231,7 @@ def revert_if_failed(node: Node, wait: float) -> None:
 
     Wait up to `wait` seconds for etcd to be ready with the previous options.
     """
-    if node.state.me.options in ("", node.settings.fingerprint):
+    if node.state.me.config.options in ("", node.settings.fingerprint):
         return
     if service.state() is not Service.FAILED:
         return
@@ -253,7 +259,7 @@ def record_outcome(node: Node, *, healthy: bool) -> None:
     used = node.settings
     living = [node.state.me, *(u for u in node.peers.units() if u.alive and u.name != node.unit)]
     _record_rejection(node.peers, used.requested_fingerprint, living)
-    same = all(u.options == used.fingerprint and not u.stale for u in living)
+    same = all(u.config.options == used.fingerprint and not u.etcd.stale for u in living)
     record_in_force(node, etcd_runs_them=healthy and same)
 
 
@@ -271,9 +277,9 @@ def _record_rejection(peers: Peers, wanted: str, living: list[Unit]) -> None:
     unit would make the other units apply the rejected options.
     """
     for unit in sorted(living, key=lambda unit: unit.name):
-        if unit.rejected_options and unit.rejected_options.of == wanted:
-            peers.set_state(REFUSED, f"{wanted} {unit.rejected_options.reason}")
-            peers.set_state(REFUSED_BY, " ".join((wanted, unit.name, *unit.rejected_names)))
+        if unit.config.rejected_options and unit.config.rejected_options.of == wanted:
+            peers.set_state(REFUSED, f"{wanted} {unit.config.rejected_options.reason}")
+            peers.set_state(REFUSED_BY, " ".join((wanted, unit.name, *unit.config.rejected_names)))
             return
     state = peers.state()
     if REFUSED not in state and REFUSED_BY not in state:

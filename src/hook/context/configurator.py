@@ -105,7 +105,7 @@ class EtcdConfigurator:
         """
         host = self._node.addresses.peer_bind
         wanted = self._node.settings
-        port = urllib.parse.urlsplit(self._node.state.me.registered_peer_url).port
+        port = urllib.parse.urlsplit(self._node.state.me.etcd.registered_peer_url).port
         new = etcd_config.url(host, wanted.peer_port)
         if port is None or port in (wanted.peer_port, wanted.port, wanted.metrics_port):
             return (new,)

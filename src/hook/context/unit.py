@@ -36,7 +36,8 @@ if TYPE_CHECKING:
     from collections.abc import Generator
 
     from cluster.model.generation import Takeover
-    from cluster.model.view import Disk, Etcd, Member, Unit
+    from cluster.model.unit_record import Unit
+    from cluster.model.view import Disk, Etcd, Member
     from etcd.client.api import Client
     from etcd.datadir.root import DataRoot
     from hook.context.settings import Raw, Settings
@@ -68,8 +69,28 @@ class HookState:
         self.me_at_start = me
 
     def update_me(self, **changes: Any) -> None:
-        """Change fields of `me`, this unit's record for the peer databag."""
+        """Change fields of `me`, or replace whole reports."""
         self.me = structs.replace(self.me, **changes)
+
+    def update_cluster(self, **changes: Any) -> None:
+        """Change fields of this unit's `ClusterReport`."""
+        self.update_me(cluster=structs.replace(self.me.cluster, **changes))
+
+    def update_etcd(self, **changes: Any) -> None:
+        """Change fields of this unit's `EtcdReport`."""
+        self.update_me(etcd=structs.replace(self.me.etcd, **changes))
+
+    def update_progress(self, **changes: Any) -> None:
+        """Change fields of this unit's `ProgressReport`."""
+        self.update_me(progress=structs.replace(self.me.progress, **changes))
+
+    def update_rollout(self, **changes: Any) -> None:
+        """Change fields of this unit's `RolloutReport`."""
+        self.update_me(rollout=structs.replace(self.me.rollout, **changes))
+
+    def update_config(self, **changes: Any) -> None:
+        """Change fields of this unit's `ConfigReport`."""
+        self.update_me(config=structs.replace(self.me.config, **changes))
 
 
 class Observation(NamedTuple):
@@ -169,7 +190,7 @@ class Node(msgspec.Struct, frozen=True, dict=True):
             lock=peers.restart_lock(),
             overdue=bool(record and record.is_overdue(policy.confirm_deadline, self.elapsed)),
             migrating=any(not ca.trusted or ca.unused_since for ca in cas),
-            reported=[unit.replaced_by for unit in units],
+            reported=[unit.cluster.replaced_by for unit in units],
             wanted=policy.wanted_stage,
             paused=self.settings.paused,
         )
@@ -281,7 +302,7 @@ class Node(msgspec.Struct, frozen=True, dict=True):
         others = [
             unit.client_url
             for unit in self.peers.units()
-            if unit.name != self.unit and unit.token == committed.token and unit.client_url
+            if unit.name != self.unit and unit.disk.token == committed.token and unit.client_url
         ]
         return (*local, *others)
 

@@ -13,7 +13,8 @@ import msgspec
 import errors
 from cluster.analysis.identity import Identity
 from cluster.model import generation
-from cluster.model.view import Member, Unit
+from cluster.model.unit_record import Unit
+from cluster.model.view import Member
 from etcd.admin.checked_client import CheckedClient
 from etcd.admin.endpoint_formats import Endpoints
 from etcd.client.api import Client

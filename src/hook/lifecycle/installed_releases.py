@@ -37,7 +37,9 @@ def observe_releases(node: Node) -> Releases:
     in_progress = record is not None and record.phase.in_progress
     may_rise = record is not None and in_progress and (active == record.to or record.goal)
     data = read_cluster_version(node) if may_rise else ""
-    if not data and not node.state.me.last_started:  # An attached volume may have newer data.
+    if (
+        not data and not node.state.me.progress.last_started
+    ):  # An attached volume may have newer data.
         data = inspection.cluster_version(node.root.etcd_dir)
     size = inspection.database_size(node.root.etcd_dir) if in_progress else 0
     lent = systemd.service_has_cgroup(peer_transfer.RELEASE_UNIT)
@@ -59,7 +61,9 @@ def _list_needed(node: Node, active: str) -> tuple[str, ...]:
         return active, _read_primary_version()
     if (record := node.peers.generation()) is None:
         return (active,) if node.peers.proposal() else ()
-    others = (unit.release for unit in node.peers.units() if unit.token == record.token)
+    others = (
+        unit.installed.release for unit in node.peers.units() if unit.disk.token == record.token
+    )
     return active, min(others, key=versions.minor_of, default="")
 
 
@@ -99,7 +103,7 @@ def switch_for_snapshot(node: Node, path: pathlib.Path, at_least: str = "") -> N
 
 def no_unit_has_data(node: Node) -> bool:
     """Return whether no unit has data, in which case any etcd release can be started directly."""
-    return not any(unit.token for unit in node.peers.units())
+    return not any(unit.disk.token for unit in node.peers.units())
 
 
 def describe_awaited(node: Node) -> str:
@@ -137,7 +141,7 @@ def clean_up(node: Node) -> None:
     roots = {node.root.path, service.DATA_ROOT}
     for path in roots:
         root.DataRoot(path).remove_leftovers()
-    if node.state.me.release_offer is None:
+    if node.state.me.rollout.release_offer is None:
         # The transfer service has exited, or the machine rebooted.
         staging.transfer_tarball().unlink(missing_ok=True)
     record = node.peers.upgrade()

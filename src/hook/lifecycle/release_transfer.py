@@ -15,7 +15,7 @@ from backup.remote.error_map import RemoteError
 from backup.restore import fetch, peer_transfer
 from cluster.model import upgrade_record
 from cluster.model.generation import SharedFile
-from cluster.model.view import ReleaseOffer
+from cluster.model.unit_record import ReleaseOffer
 from etcd.release import staging
 from etcd.release import tarball as release_tarball
 from hook.lifecycle import upgrade
@@ -52,7 +52,7 @@ def serve_release(node: Node, release: str) -> None:
             f"cannot serve etcd {upgrade_record.version_of(release)} to a joining unit: {error}"
         ) from error
     loan = ReleaseOffer(release, share.url, tarball.stat().st_size, files.sha256(tarball))
-    node.state.update_me(release_offer=loan)
+    node.state.update_rollout(release_offer=loan)
 
 
 def stop_serving() -> None:

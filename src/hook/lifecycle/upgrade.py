@@ -13,7 +13,8 @@ import errors
 from backup import create
 from cluster.analysis import queries
 from cluster.model import steps, upgrade_record, versions
-from cluster.model.view import Failure, Member
+from cluster.model.unit_record import Failure
+from cluster.model.view import Member
 from cluster.upgrade import preflight
 from cluster.upgrade.preflight import UpgradeCheck
 from etcd.client import snapshot_pace
@@ -118,9 +119,9 @@ def dry_run_release(node: Node, record: Upgrade) -> None:
     if why:
         log.warning("The dry run of etcd %s failed: %s", record.to, why)
         unfit = Failure(str(record.number), why)
-        node.state.update_me(upgrade_failure=unfit, checked_upgrade=0)
+        node.state.update_rollout(upgrade_failure=unfit, checked_upgrade=0)
     else:
-        node.state.update_me(upgrade_failure=None, checked_upgrade=record.number)
+        node.state.update_rollout(upgrade_failure=None, checked_upgrade=record.number)
 
 
 def _run_checks(node: Node, record: Upgrade) -> str:
@@ -277,4 +278,4 @@ def roll_back_release(node: Node, step: steps.SwitchBack) -> None:
     switch_release(step.release)
     log.warning("Rolling back to etcd %s: %s", step.release, step.reason)
     unfit = Failure(str(step.number), step.reason)
-    node.state.update_me(upgrade_failure=unfit, checked_upgrade=0)
+    node.state.update_rollout(upgrade_failure=unfit, checked_upgrade=0)

@@ -148,7 +148,7 @@ def _find_shared_in_secret(peers: Peers, now: int) -> _SharedCertificate | None:
 def _record_followed_folder(peers: Peers) -> None:
     """Record the role of a standby of release 0.4, which only its keeper's files had."""
     primary = credentials.read()
-    if primary and not any(unit.token for unit in peers.units()):
+    if primary and not any(unit.disk.token for unit in peers.units()):
         peers.set_role_record(peers.role_record().follow(primary.folder))
 
 

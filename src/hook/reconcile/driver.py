@@ -17,7 +17,8 @@ from cluster.analysis import absence, queries
 from cluster.analysis.absence import Absence
 from cluster.maintenance import blocking
 from cluster.model import steps
-from cluster.model.view import Failure, View
+from cluster.model.unit_record import Failure
+from cluster.model.view import View
 from cluster.plan import SLOW, Plan, State
 from cluster.status import messages, narration, repairs
 from etcd.admin import lease_locks
@@ -145,7 +146,7 @@ class Reconciler:
         log.debug("Step: %s", step)
         if sentence := narration.describe(step, view):
             log.info("%s", sentence)
-        last_started = node.state.me.last_started
+        last_started = node.state.me.progress.last_started
         self._start_failure = ""
         boundary("before", step)
         try:
@@ -164,7 +165,7 @@ class Reconciler:
             if isinstance(step, _STARTS) and isinstance(error, (StartError, OSError)):
                 self._start_failure = reason
             elif token := loop.token_being_started(step):
-                node.state.update_me(failure=Failure(token, reason))
+                node.state.update_progress(failure=Failure(token, reason))
             return reason or type(error).__name__
         if repair := repairs.from_step(view, step):
             repair_log.update(node, repair)
@@ -182,11 +183,11 @@ def _load_counters(node: Node) -> None:
     me = node.state.me
     saved = node.local_state.read_counters()
     committed = node.peers.generation()
-    last_started = max(me.last_started, saved.get("begun", 0))
+    last_started = max(me.progress.last_started, saved.get("begun", 0))
     if committed is not None and committed.token in node.root.prepared_tokens():
         last_started = min(last_started, committed.number - 1)
-    released_lock = max(me.released_lock, saved.get("turn_done", 0))
-    node.state.update_me(last_started=last_started, released_lock=released_lock)
+    released_lock = max(me.progress.released_lock, saved.get("turn_done", 0))
+    node.state.update_progress(last_started=last_started, released_lock=released_lock)
 
 
 @contextlib.contextmanager

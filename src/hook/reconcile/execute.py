@@ -13,7 +13,8 @@ from ops import hookcmds
 import errors
 import progress
 from cluster.model import steps
-from cluster.model.view import Failure, RestartLock, Service
+from cluster.model.unit_record import Failure, RestartLock
+from cluster.model.view import Service
 from etcd.admin import hash_check, peer_links
 from etcd.datadir import inspection
 from etcd.datadir.root import DataRoot
@@ -62,7 +63,7 @@ class Executor:
         The number is also saved on the machine. That copy survives the loss of the data, and
         survives if the hook is killed before Juju commits the databag.
         """
-        self._node.state.update_me(last_started=number)
+        self._node.state.update_progress(last_started=number)
         self._node.local_state.update_counters(begun=number)
 
     @functools.singledispatchmethod
@@ -212,7 +213,7 @@ class Executor:
     def _use_restart_lock(self) -> int:
         """Record that this unit has used its restart lock, and return the lock's number."""
         number = self._node.peers.restart_lock().number
-        self._node.state.update_me(released_lock=number)
+        self._node.state.update_progress(released_lock=number)
         self._node.local_state.update_counters(turn_done=number)
         return number
 
@@ -276,7 +277,7 @@ class Executor:
 
     @do.register
     def _request_release(self, step: steps.RequestRelease) -> None:
-        self._node.state.update_me(requested_release=step.release)
+        self._node.state.update_rollout(requested_release=step.release)
 
     @do.register
     def _record_upgrade(self, step: steps.RecordUpgrade) -> None:
@@ -321,7 +322,7 @@ class Executor:
             client.update_peer_urls(
                 step.member_id, [step.peer_url], vacated=step.peer_url not in others
             )
-        self._node.state.update_me(registered_peer_url=step.peer_url)
+        self._node.state.update_etcd(registered_peer_url=step.peer_url)
         self._configure()  # The restart that follows closes any previous peer port.
 
     @do.register
@@ -352,7 +353,7 @@ class Executor:
 
     @do.register
     def _publish_failure(self, step: steps.Fail) -> None:
-        self._node.state.update_me(failure=Failure(step.token, step.reason))
+        self._node.state.update_progress(failure=Failure(step.token, step.reason))
 
     @do.register
     def _schedule_reconcile(self, step: steps.ScheduleReconcile) -> None:

@@ -25,7 +25,8 @@ from relations.peer.schema import PeerError
 from values import sans
 
 if TYPE_CHECKING:
-    from cluster.model.view import Member, Unit
+    from cluster.model.unit_record import Unit
+    from cluster.model.view import Member
     from hook.context.unit import Node
     from relations.haproxy import Haproxy
 
@@ -134,7 +135,7 @@ class LoadBalancer:
         # `cluster-relation-departed` once for each peer. Never postpone it in `storage-detaching`,
         # because the data would be gone before the next hook.
         departs = isinstance(node.event, (ops.RelationDepartedEvent, ops.RelationBrokenEvent))
-        if not (departs and node.peers.joined() and node.state.me.started):
+        if not (departs and node.peers.joined() and node.state.me.etcd.started):
             return False
         try:
             LEAVING_FILE.write(time.monotonic())
@@ -156,7 +157,7 @@ class LoadBalancer:
         node = self._node
         if node.peers.dying and LEAVING_FILE.read() is not None:
             return True
-        if not (node.state.me.started and is_balanced(node)):
+        if not (node.state.me.etcd.started and is_balanced(node)):
             return False
         return not any(m.healthy and queries.is_member_of(m, node.state.me) for m in members or ())
 

@@ -16,7 +16,8 @@ import errors
 from cluster import plan
 from cluster.analysis import join_limits, queries, unit_report, wording
 from cluster.model import generation, versions
-from cluster.model.view import Boot, Disk, Etcd, Fault, Member, Service, View
+from cluster.model.unit_record import Boot, Fault
+from cluster.model.view import Disk, Etcd, Member, Service, View
 from cluster.rules import alarms, bootstrap
 from etcd.admin import peer_links, peer_port
 from etcd.client import metrics
@@ -39,7 +40,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from cluster.model.role_record import RoleRecord
-    from cluster.model.view import Failure, Releases
+    from cluster.model.unit_record import Failure
+    from cluster.model.view import Releases
     from etcd.client import responses
     from etcd.server.exit_reason import ExitReason
     from hook.backups.manager import Backups
@@ -78,7 +80,7 @@ class Observer:
         if plan.depends_on_order(view):
             label, problem = self._find_order(view.role_record)
             if label:
-                self._node.state.update_me(replaced_by=label)
+                self._node.state.update_cluster(replaced_by=label)
                 return self._observe(leader, recover)
             view = structs.replace(view, now=time.time(), order_problem=problem)
         if not bootstrap.depends_on_backups(view):
@@ -135,7 +137,7 @@ class Observer:
             policy=node.settings.policy,
             restart_lock=node.peers.restart_lock(),
             old_members_serving=old_members,
-            published_no_quorum=node.state.me_at_start.no_quorum,
+            published_no_quorum=node.state.me_at_start.cluster.no_quorum,
             upgrade=node.peers.upgrade(),
             releases=releases,
             rotations=node.peers.rotations(),
@@ -372,15 +374,17 @@ def _publish_unit_state(
         node.state.update_me(peer_url=node.peer_url, client_url=node.client_url)
     rotations = node.peers.rotations()
     zone = untrusted.printable(os.environ.get("JUJU_AVAILABILITY_ZONE", ""), 100)
+    presented = trust_state.signing_cas(node.certificates, rotations)
     node.state.update_me(
-        joins=node.local_state.count_joins(),
-        options=_running_options(node, etcd),
-        cut_off=_is_cut_off(node, etcd),
-        presented_cas=trust_state.signing_cas(node.certificates, rotations),
-        hung_restarts=local_state.count_hung_restarts(),
         zone=zone or node.state.me.zone,
-        takeover=takeover,
         boot=Boot(boot.ensure_id(), boot.is_outdated()),
+        tls=structs.replace(node.state.me.tls, presented_cas=presented),
+    )
+    node.state.update_progress(joins=node.local_state.count_joins())
+    node.state.update_config(options=_running_options(node, etcd))
+    node.state.update_cluster(takeover=takeover)
+    node.state.update_etcd(
+        cut_off=_is_cut_off(node, etcd), hung_restarts=local_state.count_hung_restarts()
     )
     node.state.me = unit_report.describe_unit(
         node.state.me,
@@ -403,7 +407,7 @@ def _running_options(node: Node, etcd: Etcd) -> str:
         or etcd.stale
         or configurator.FINGERPRINT_FILE.read() != node.settings.fingerprint
     ):
-        return node.state.me.options
+        return node.state.me.config.options
     return node.settings.fingerprint
 
 
@@ -427,10 +431,10 @@ def _is_cut_off(node: Node, etcd: Etcd) -> bool:
     healthy as long as the others connect to it. Members whose address has changed are ignored:
     they are unreachable until their own restart.
     """
-    if not (node.state.me.cut_off or _restarted_under_lock(node)):
+    if not (node.state.me.etcd.cut_off or _restarted_under_lock(node)):
         return False
     if etcd.members is None or etcd.local_id is None:
-        return node.state.me.cut_off
+        return node.state.me.etcd.cut_off
     units = {unit.member_id: unit for unit in node.peers.units()}
     moved = {m.id for m in etcd.members if m.id in units and queries.has_moved(m, units[m.id])}
     healthy = {m.id for m in etcd.members if m.healthy} - {etcd.local_id} - moved
@@ -439,10 +443,10 @@ def _is_cut_off(node: Node, etcd: Etcd) -> bool:
         return healthy <= peer_links.connected_peers(node.local_url, node.current_admin_tls())
 
     try:
-        return not wait_until(is_connected, 0 if node.state.me.cut_off else DIAL_WAIT)
+        return not wait_until(is_connected, 0 if node.state.me.etcd.cut_off else DIAL_WAIT)
     except OSError as error:
         log.debug("Cannot determine which peers etcd is connected to: %s", error)
-        return node.state.me.cut_off
+        return node.state.me.etcd.cut_off
 
 
 def add_transfers(

@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING
 from msgspec import structs
 
 from cluster.analysis import queries
-from cluster.model.view import Etcd, Fault, PeerPort, Unit
+from cluster.model.unit_record import Fault, Unit
+from cluster.model.view import Etcd, PeerPort
 from etcd.admin import peer_port
 from etcd.server import config as etcd_config
 

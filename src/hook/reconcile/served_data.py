@@ -17,16 +17,18 @@ if TYPE_CHECKING:
 
 
 def update_report(node: Node) -> None:
-    """Set `Unit.ahead` in this unit's record. The caller publishes the record."""
+    """Set `ClusterReport.ahead` in this unit's record. The caller publishes the record."""
     served = None
     if stamp := _find_last_served(node.root):
         ours = stamp.deployment == node.peers.deployment
         served = ServedData(stamp.token, stamp.generation, stamp.first_revision, ours)
-    started = max(node.state.me.last_started, node.local_state.read_counters().get("begun", 0))
+    started = max(
+        node.state.me.progress.last_started, node.local_state.read_counters().get("begun", 0)
+    )
     with contextlib.suppress(errors.DataError):  # Another machine may have started this volume.
         if (current := node.root.stamp()) and current.deployment == node.peers.deployment:
             started = max(started, current.generation)
-    node.state.update_me(ahead=data_gate.find_ahead(node.peers.generation(), started, served))
+    node.state.update_cluster(ahead=data_gate.find_ahead(node.peers.generation(), started, served))
 
 
 def _find_last_served(root: DataRoot) -> Stamp | None:

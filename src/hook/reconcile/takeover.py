@@ -9,7 +9,7 @@ from msgspec import structs
 from cluster.analysis import queries
 from cluster.model.generation import TakeoverPhase
 from cluster.model.mode import Stage
-from cluster.model.view import Failure
+from cluster.model.unit_record import Failure
 from cluster.takeover import preconditions, rules
 from cluster.takeover.preconditions import Joiner, Precondition
 from etcd.admin import old_cluster
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 def build_report(
     node: PreparedNode, etcd: Etcd, disk: Disk, releases: Releases, credentials_problem: str
 ) -> Failure | None:
-    """Return this unit's `Unit.takeover`. Only a unit that has yet to join examines the cluster.
+    """Return `ClusterReport.takeover`. Only a unit that has yet to join examines the cluster.
 
     The report also promises that the unit's certificates suit the phase that it names.
     """
@@ -67,7 +67,10 @@ def examine(
         message = f"Another cluster now responds at {urls[0]}. Cancel the takeover"
         return None, [Precondition("urls", False, message)]
     # A unit can also fetch the release that other units run.
-    available = (*releases.bundled, *(unit.release for unit in units if unit.release))
+    available = (
+        *releases.bundled,
+        *(unit.installed.release for unit in units if unit.installed.release),
+    )
     unit = Joiner(
         node.application,
         structs.replace(releases, bundled=available),

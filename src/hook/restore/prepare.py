@@ -175,5 +175,5 @@ def _has_current_data(node: Node) -> bool:
     """Return whether a unit that is not being removed holds the current cluster's data."""
     committed = node.peers.generation()
     return committed is not None and any(
-        unit.alive and unit.token == committed.token for unit in node.peers.units()
+        unit.alive and unit.disk.token == committed.token for unit in node.peers.units()
     )

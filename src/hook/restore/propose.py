@@ -80,8 +80,8 @@ def build_proposal(
     # the disks is moved aside, not deleted.
     if (
         committed is None
-        and any(u.token for u in reported)
-        and not any(u.failure for u in reported)
+        and any(u.disk.token for u in reported)
+        and not any(u.progress.failure for u in reported)
     ):
         raise errors.DataError(
             "cannot restore yet, because the cluster is about to start from the data on the "
@@ -112,7 +112,7 @@ def _first_revision(
     """
     live = 0
     backups = detail.first_revision
-    disks = [unit.facts for unit in node.peers.units()]
+    disks = [unit.disk.facts for unit in node.peers.units()]
     try:
         with node.client() as client:
             live = client.revision()

@@ -34,7 +34,7 @@ def follow_primary(model: ops.Model, node: PreparedNode, backups: Backups) -> st
 
     if node.peers.role_record().primary:  # No mirror may exist before the role is stored.
         credentials.write(primary)
-    elif disks := [unit.name for unit in node.peers.units() if unit.token]:
+    elif disks := [unit.name for unit in node.peers.units() if unit.disk.token]:
         return f"{disks[0]} has the data of a cluster. Remove that unit, or reset {export.OPTION}"
 
     may_change = node.peers.is_leader() and node.mode.stage is Stage.STANDBY
@@ -48,5 +48,5 @@ def follow_primary(model: ops.Model, node: PreparedNode, backups: Backups) -> st
 
 def _record_role(peers: Peers, folder: str) -> None:
     """On the leader, store the role, unless attached disks give the application its own data."""
-    if peers.is_leader() and not any(unit.token for unit in peers.units()):
+    if peers.is_leader() and not any(unit.disk.token for unit in peers.units()):
         peers.set_role_record(peers.role_record().follow(folder))

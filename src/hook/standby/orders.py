@@ -74,6 +74,6 @@ def give(backups: Backups, own: Promotion, application: str) -> None:
 def obey(node: Node, step: Fence) -> None:
     """On a replaced primary, fence this unit's data. Stop etcd even if that fails."""
     try:
-        write_fence(node.root, step.order, node.state.me.last_started)
+        write_fence(node.root, step.order, node.state.me.progress.last_started)
     finally:
         service.stop(last=True)

@@ -63,7 +63,7 @@ def _serves_restored_cluster(node: Node) -> bool:
     because Juju may never store its records.
     """
     record = node.peers.generation()
-    if record is None or node.state.me.token != record.token:
+    if record is None or node.state.me.disk.token != record.token:
         return False
     return not node.root.blocks_clients() and node.peers.restored() is not None
 

@@ -12,7 +12,7 @@ from collections.abc import Iterable
 import msgspec
 import ops
 
-from cluster.model.view import Unit
+from cluster.model.unit_record import Unit
 from machine import processes
 from relations.peer.databags import ENDPOINT
 from relations.peer.schema import PeerError

@@ -27,8 +27,9 @@ from cluster.ca.migration import TrackedCA
 from cluster.model.generation import Generation, Source
 from cluster.model.role_record import RoleRecord
 from cluster.model.rotation_record import Overlap, Rotation, RotationStage
+from cluster.model.unit_record import RestartLock, Unit
 from cluster.model.upgrade_record import Upgrade
-from cluster.model.view import RebootRequest, RestartLock, Unit
+from cluster.model.view import RebootRequest
 from machine.untrusted import InputError
 from relations.peer import app_secrets, goal_state, network, schema
 from relations.peer.app_secrets import AUTHORITIES

@@ -14,8 +14,9 @@ import errors
 from cluster.ca.migration import TrackedCA
 from cluster.model.generation import UNIT_NAME, Generation, detail_from_json, detail_to_json
 from cluster.model.role_record import RoleRecord
+from cluster.model.unit_record import REPORTS, RestartLock, Unit
 from cluster.model.upgrade_record import Upgrade
-from cluster.model.view import RebootRequest, RestartLock, Unit
+from cluster.model.view import RebootRequest
 from machine import codec, untrusted
 from machine.untrusted import InputError
 
@@ -39,7 +40,10 @@ def decode_strings(text: str, where: str) -> dict[str, str]:
 
 def encode_unit(unit: Unit) -> str:
     """Return a unit's state for its databag, without the fields that have their default."""
-    return _UNIT.to_json(unit)
+    stored = _UNIT.to_object(unit)
+    for field, report in _REPORTS.items():
+        stored |= report.to_object(getattr(unit, field))
+    return json.dumps(stored, sort_keys=True)
 
 
 def decode_unit(name: str, bag: Mapping[str, str]) -> Unit:
@@ -62,7 +66,9 @@ def decode_unit(name: str, bag: Mapping[str, str]) -> Unit:
 @functools.lru_cache
 def _read_unit(name: str, text: str) -> Unit:
     """Parse a unit's state. This is cached because a hook reads every unit many times."""
-    return _UNIT.read_json(text, _MAX_UNIT_LENGTH, depth=4, name=name)
+    stored = untrusted.json_object(text, _MAX_UNIT_LENGTH, depth=4)
+    reports = {field: report.read(stored) for field, report in _REPORTS.items()}
+    return structs.replace(_UNIT.read(stored, name=name), **reports)
 
 
 def encode_generation(record: Generation) -> str:
@@ -163,48 +169,48 @@ UPGRADE = codec.Codec(
     {**_RELEASES, "to": _TOKEN, "reason": codec.Form(sanitize=True)},
     names={"previous": "before"},
 )
-_UNIT = codec.Codec(
-    Unit,
-    {
-        "peer_url": _URL,
-        "client_url": _URL,
-        "registered_peer_url": _or_empty(_URL),
-        "token": _TOKEN,
-        "prepared": _TOKEN,
-        "retained": _or_empty(_TOKEN),
-        "of": _or_empty(_TOKEN),
-        "reason": codec.Form(sanitize=True),
-        "voters": _UNIT_FORM,
-        "voters_of": _or_empty(_TOKEN),
-        "known_token": _or_empty(_TOKEN),
-        "options": _or_empty(_TOKEN),
-        "id": _or_empty(_TOKEN),
-        "member": codec.Form(re.compile(r"[A-Za-z0-9._-]{1,110}"), allow_empty=True),
-        "member_id": codec.Form(hexadecimal=True),
-        "requested_release": _or_empty(_TOKEN),
-        "url": codec.Form(re.compile(rf"{_ADDRESS}/[a-z.]{{1,20}}")),
-        "sha256": codec.Form(re.compile(r"[0-9a-f]{64}")),
-        **_RELEASES,
-    },
-    names={
-        "registered_peer_url": "listed",
-        "last_started": "begun",
-        "released_lock": "turn_done",
-        "retained": "kept",
-        "rejected_options": "refused",
-        "previous_release": "before",
-        "checked_upgrade": "fit",
-        "upgrade_failure": "unfit",
-        "requested_release": "borrows",
-        "release_offer": "lends",
-        "no_quorum": "unanswered",
-        "known_token": "heard",
-        "presented_cas": "shows",
-        "trusted_cas": "believes",
-    },
-    sparse=True,
-    without=("name", "alive"),
-)
+_UNIT_FORMS = {
+    "peer_url": _URL,
+    "client_url": _URL,
+    "registered_peer_url": _or_empty(_URL),
+    "token": _TOKEN,
+    "prepared": _TOKEN,
+    "retained": _or_empty(_TOKEN),
+    "of": _or_empty(_TOKEN),
+    "reason": codec.Form(sanitize=True),
+    "voters": _UNIT_FORM,
+    "voters_of": _or_empty(_TOKEN),
+    "known_token": _or_empty(_TOKEN),
+    "options": _or_empty(_TOKEN),
+    "id": _or_empty(_TOKEN),
+    "member": codec.Form(re.compile(r"[A-Za-z0-9._-]{1,110}"), allow_empty=True),
+    "member_id": codec.Form(hexadecimal=True),
+    "requested_release": _or_empty(_TOKEN),
+    "url": codec.Form(re.compile(rf"{_ADDRESS}/[a-z.]{{1,20}}")),
+    "sha256": codec.Form(re.compile(r"[0-9a-f]{64}")),
+    **_RELEASES,
+}
+_UNIT_KEYS = {
+    "registered_peer_url": "listed",
+    "last_started": "begun",
+    "released_lock": "turn_done",
+    "retained": "kept",
+    "rejected_options": "refused",
+    "previous_release": "before",
+    "checked_upgrade": "fit",
+    "upgrade_failure": "unfit",
+    "requested_release": "borrows",
+    "release_offer": "lends",
+    "no_quorum": "unanswered",
+    "known_token": "heard",
+    "presented_cas": "shows",
+    "trusted_cas": "believes",
+}
+_UNIT = codec.Codec(Unit, _UNIT_FORMS, sparse=True, without=("name", "alive", *REPORTS))
+_REPORTS = {
+    field: codec.Codec(kind, _UNIT_FORMS, names=_UNIT_KEYS, sparse=True)
+    for field, kind in REPORTS.items()
+}
 _GENERATION = codec.Codec(
     Generation,
     {"token": _TOKEN, "unit": _UNIT_FORM, "peer_url": _URL, "version": _TOKEN},

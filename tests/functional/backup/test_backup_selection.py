@@ -13,7 +13,7 @@ from backup.remote import settings as remote_settings
 from backup.remote.error_map import RemoteError
 from backup.remote.selection import Choice
 from backup.remote.settings import RemoteSettings
-from cluster.model.view import Unit
+from cluster.model.unit_record import Unit
 from hook.backups import related_remote
 from hook.backups.manager import BackupProblem, Backups
 from hook.context.settings import Settings

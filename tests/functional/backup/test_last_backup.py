@@ -11,7 +11,8 @@ from backup import keeper_files
 from backup.catalog.repository import Catalog
 from backup.catalog.write_access import Claimant
 from backup.remote import rclone
-from cluster.model.view import Fault, Service
+from cluster.model.unit_record import Fault
+from cluster.model.view import Service
 from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import Stamp
 from etcd.faults import fault_reports

@@ -15,10 +15,10 @@ from backup import keeper_files, verify
 from backup.admin import diff
 from backup.pitr.archive import DamagedError, Segment
 from backup.standby import follower as followers
-from cluster.model.view import Unit
 from commands.recovery import restore_source
 from etcd.server import temporary
 from hook.backups.sources import RestoreSources
+from support.unit_records import make_unit
 
 pytestmark = pytest.mark.slow
 
@@ -29,7 +29,7 @@ DEFAULTS = {"allow-missing-hash": False}
 def site(tmp_path, authority, local, monkeypatch):
     monkeypatch.setattr(keeper_files, "FOLDERS", tmp_path / "folders")
     with contextlib.closing(archive_site.Site(tmp_path, authority, local)) as made:
-        made.peers.published = Unit("etcd/0", token="one")
+        made.peers.published = make_unit("etcd/0", token="one")
         yield made
 
 

@@ -20,7 +20,7 @@ from backup.remote import selection
 from backup.remote.selection import Choice, RemoteState
 from backup.restore import firewall
 from cluster.model import generation
-from cluster.model.view import Unit
+from cluster.model.unit_record import Unit
 from commands import actions
 from commands.framework import registry
 from commands.framework.action_base import ActionHost
@@ -33,6 +33,7 @@ from machine import files
 from support import fake_unit
 from support.any_record import replace
 from support.ports import closed_port
+from support.unit_records import make_unit
 
 ACTIONS = yaml.safe_load((pathlib.Path(__file__).parents[3] / "actions.yaml").read_text())
 NO_BACKUP = {"compact"}  # Its revision is the running cluster's.
@@ -99,7 +100,7 @@ class Leader:
     def __init__(self, history, folder, s3_settings) -> None:
         self.s3_settings = s3_settings
         self.history, self.folder, self.remote = history, folder, selection.OFF
-        me = Unit("etcd/0", peer_url="https://127.0.0.1:2380", token="one")
+        me = make_unit("etcd/0", peer_url="https://127.0.0.1:2380", token="one")
         self.peers = Peers(
             record=CURRENT, published=me, leader=True, address="127.0.0.1", bind="127.0.0.1"
         )

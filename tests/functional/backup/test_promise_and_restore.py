@@ -19,13 +19,13 @@ from backup.pitr import journal
 from backup.pitr.archive import Archive
 from backup.remote import rclone
 from backup.remote import settings as remote_settings
-from cluster.model.view import Unit
 from commands.recovery import restore_source
 from etcd.admin import check_request
 from hook.context.settings import Settings
 from keeper.backups import policy
 from support import keeper_config, waiting
 from support.any_record import replace
+from support.unit_records import make_unit
 
 pytestmark = pytest.mark.slow
 
@@ -133,7 +133,7 @@ def test_lower_retention_makes_room_on_a_full_store(tmp_path, member, full_disk)
 @pytest.fixture
 def site(tmp_path, authority, local):
     with contextlib.closing(archive_site.Site(tmp_path, authority, local)) as made:
-        made.peers.published = Unit("etcd/0", token="one")
+        made.peers.published = make_unit("etcd/0", token="one")
         made.operations = replace(made.operations, about=create.Origin("etcd/0", tmp_path))
         made.online.put("/first", "x")
         yield made

@@ -18,7 +18,8 @@ from cluster.access import trust
 from cluster.ca import rotation
 from cluster.model import versions
 from cluster.model.generation import Generation, Source
-from cluster.model.view import Disk, Etcd, Unit, View
+from cluster.model.unit_record import Unit
+from cluster.model.view import Disk, Etcd, View
 from etcd.client.api import Client
 from etcd.datadir.root import DataRoot
 from etcd.server import config as etcd_config
@@ -33,6 +34,7 @@ from hook.context.unit import HookState, Node, with_observation, with_readiness
 from relations.peer import goal_state
 from support import strict_options
 from support.any_record import replace
+from support.unit_records import change_unit, make_unit
 from tls import client_archive, pem_files, store
 from tls.ca import CA, Usage
 from unit import charm_context
@@ -117,7 +119,7 @@ class Site:
     def _node(self, etcd: charm.EtcdCharm) -> Node:
         me = Unit("etcd/0")
         if self.urls:
-            me = Unit("etcd/0", token=self.token, started=True, client_url=self.urls[0])
+            me = make_unit("etcd/0", token=self.token, started=True, client_url=self.urls[0])
         etcd.peers.publish(me)
         root = DataRoot(self.folder / "root", owner=None)
         state = HookState(me, strict_options.parse(etcd.config), root)
@@ -144,7 +146,7 @@ class Site:
         self.rotations, self.rotation_notes = node.peers.rotations(), []
         if not self.rotations or service.needs_restart():
             return
-        me = replace(
+        me = change_unit(
             node.state.me,
             trusted_cas=trust_state.trusted_cas(self.disk, self.rotations),
             presented_cas=trust_state.signing_cas(self.disk, self.rotations),

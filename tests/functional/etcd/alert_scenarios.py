@@ -7,7 +7,7 @@ import subprocess
 import yaml
 
 from backup import archiver_status
-from cluster.model.view import Fault
+from cluster.model.unit_record import Fault
 from etcd.faults import check_reports, crashes
 from keeper import metrics
 from keeper.monitor import Reachability

@@ -20,7 +20,7 @@ from alert_scenarios import (
 
 from backup.standby.status import StandbyStatus
 from cluster.maintenance.model import MaintenanceReport, MaintenanceState
-from cluster.model.view import Fault
+from cluster.model.unit_record import Fault
 from keeper import metrics
 from relations import cos
 from support import keeper_config

@@ -12,7 +12,7 @@ from alert_scenarios import BEFORE, LEADS, PROMTOOL, TOPOLOGY, Scenario, series
 
 from backup.archiver_status import ArchiverStatus
 from backup.standby.status import StandbyStatus
-from cluster.model.view import Fault
+from cluster.model.unit_record import Fault
 from keeper import metrics
 from relations import cos
 from support import keeper_config

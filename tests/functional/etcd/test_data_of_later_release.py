@@ -10,7 +10,6 @@ import releases
 import errors
 from backup.standby import status as standby_status
 from cluster.model import versions
-from cluster.model.view import Unit
 from etcd.datadir import inspection
 from etcd.offline import snapshot
 from etcd.release import staging
@@ -18,6 +17,7 @@ from etcd.server import service
 from functional import minors
 from hook.lifecycle import installed_releases
 from support import fake_unit
+from support.unit_records import make_unit
 
 pytestmark = pytest.mark.slow
 
@@ -61,7 +61,7 @@ def running() -> str:
 @pytest.mark.usefixtures("installed")
 def test_restore_takes_the_release_of_its_data_only_while_no_unit_has_any(tmp_path):
     later, usual = (write_data(tmp_path / each, each) for each in (LATEST, DEFAULT))
-    serving = fake_unit.Peers(others=(Unit("etcd/1", token="live"),))
+    serving = fake_unit.Peers(others=(make_unit("etcd/1", token="live"),))
     installed_releases.switch_for_snapshot(fake_unit.create(tmp_path, serving), later)
     with pytest.raises(errors.SnapshotError, match="upgrade etcd to"):
         snapshot.check_version(later)

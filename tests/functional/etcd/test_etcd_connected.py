@@ -8,8 +8,9 @@ import etcd_cluster
 import pytest
 
 import errors
-from cluster.model import view
-from cluster.model.view import Etcd, RestartLock
+from cluster.model import unit_record
+from cluster.model.unit_record import RestartLock
+from cluster.model.view import Etcd
 from etcd.admin import peer_links
 from etcd.server import config as etcd_config
 from etcd.server import service
@@ -18,6 +19,7 @@ from hook.reconcile import observe
 from support import waiting
 from support.any_record import replace
 from support.ports import closed_port
+from support.unit_records import make_unit
 
 # Use a host name, because Go never uses a proxy for a loopback IP address.
 NAME = socket.gethostname()
@@ -45,11 +47,11 @@ class Unit:
 
     def __init__(self, node, tls) -> None:
         self.local_url, self.current_admin_tls = node.client_url, lambda: tls
-        self.me = view.Unit("etcd/2")
+        self.me = unit_record.Unit("etcd/2")
         self.peers = self.state = self.local_state = self
-        self.others: tuple[view.Unit, ...] = ()
+        self.others: tuple[unit_record.Unit, ...] = ()
 
-    def units(self) -> tuple[view.Unit, ...]:
+    def units(self) -> tuple[unit_record.Unit, ...]:
         return (self.me, *self.others)
 
     def restart_lock(self) -> RestartLock:
@@ -83,14 +85,16 @@ def test_member_cut_off_by_proxy_keeps_the_restart_lock(members, monkeypatch):
     assert peer_links.connected_peers(node.client_url, members.tls) == frozenset()
     listed = members.client(members.nodes[0]).members().members
     there = [m for m in listed if m.name != node.name]
-    unit.others = tuple(view.Unit("", member_id=m.id, peer_url=m.peer_urls[0]) for m in there)
+    unit.others = tuple(
+        unit_record.Unit("", member_id=m.id, peer_url=m.peer_urls[0]) for m in there
+    )
     assert look(members, unit)
     # The peer URL that the other members will have after their restarts.
     elsewhere = "https://198.18.0.9:2380"
-    unit.others = tuple(view.Unit("", member_id=m.id, peer_url=elsewhere) for m in there)
+    unit.others = tuple(unit_record.Unit("", member_id=m.id, peer_url=elsewhere) for m in there)
     assert not look(members, unit)
     unit.others = ()
-    unit.me = view.Unit("etcd/2", cut_off=True)
+    unit.me = make_unit("etcd/2", cut_off=True)
     node.stop()
     node.start()
     members.await_healthy(nodes=[node])

@@ -14,7 +14,7 @@ import pytest
 
 import errors
 from cluster.ca import rotation
-from cluster.model import generation, rotation_record, view
+from cluster.model import generation, rotation_record, unit_record
 from cluster.model.generation import Generation
 from cluster.model.rotation_record import RotationStage
 from cluster.model.view import Disk, Etcd, Service, View
@@ -29,6 +29,7 @@ from relations import certificates
 from relations.peer import network
 from support import waiting
 from support.any_record import replace
+from support.unit_records import make_unit
 from tls import pem_files, store
 from tls.ca import ClusterCAs, Usage
 
@@ -127,12 +128,12 @@ class Unit:
         self.started_with = self.trust()
         self.node.start(**options)
 
-    def report(self) -> view.Unit:
+    def report(self) -> unit_record.Unit:
         rotations = self.juju.own.rotations
         if self.started_with == self.trust():
             self.trusted_cas = trust_state.trusted_cas(self.disk, rotations)
         shows = trust_state.signing_cas(self.disk, rotations)
-        return view.Unit(self.name, token="t", trusted_cas=self.trusted_cas, presented_cas=shows)
+        return make_unit(self.name, token="t", trusted_cas=self.trusted_cas, presented_cas=shows)
 
 
 class Client:

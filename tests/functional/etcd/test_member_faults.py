@@ -9,7 +9,8 @@ from keeper_settings import build_inputs
 
 from backup import create, worker
 from cluster.model import view
-from cluster.model.view import Alarm, Fault
+from cluster.model.unit_record import Fault
+from cluster.model.view import Alarm
 from etcd.admin import hash_check
 from etcd.admin import health as admin_health
 from etcd.faults import check_reports, consistency, fault_reports

@@ -9,7 +9,7 @@ import pytest
 
 import errors
 from cluster.model.generation import Generation, Source, Takeover, TakeoverPhase
-from cluster.model.view import Service, Unit
+from cluster.model.view import Service
 from etcd import protowire
 from etcd.admin import old_cluster
 from etcd.datadir import inspection
@@ -21,6 +21,7 @@ from hook.context.unit import Node
 from hook.reconcile import observe
 from support import bolt_edit, fake_unit
 from support.any_record import replace
+from support.unit_records import make_unit
 
 TOKEN = "f00d"
 
@@ -85,7 +86,7 @@ def unit(site, tmp_path, monkeypatch):
 
 
 def unit_at(node):
-    return Unit("etcd/1", token=TOKEN, client_url=node.client_url)
+    return make_unit("etcd/1", token=TOKEN, client_url=node.client_url)
 
 
 def seen(node):
@@ -108,7 +109,7 @@ def test_unit_without_data_ignores_a_twin_that_is_behind_the_record(site, unit):
 
 
 def test_unit_without_data_ignores_a_twin_that_lacks_another_units_member(site, unit):
-    other = Unit("etcd/2", token=TOKEN, member_id=site.status.member_id)
+    other = make_unit("etcd/2", token=TOKEN, member_id=site.status.member_id)
     assert seen(unit(units=(unit_at(site.twin), other), data=False)) is None
 
 

@@ -8,7 +8,8 @@ import pytest
 
 from backup import verify, worker
 from cluster.maintenance import blocking
-from cluster.model.view import Alarm, Fault
+from cluster.model.unit_record import Fault
+from cluster.model.view import Alarm
 from etcd.admin import blocking_calls, health
 from etcd.client import metrics
 from etcd.faults import consistency, copy_hashes

@@ -100,7 +100,7 @@ class Site:
         """Return why the dry run fails, or "" if it passes."""
         unit = self.unit(member)
         fake_unit.executor(unit).do(steps.DryRun(Upgrade(1, self.release, release)))
-        failure = unit.state.me.upgrade_failure
+        failure = unit.state.me.rollout.upgrade_failure
         return failure.reason if failure else ""
 
     def running(self) -> list[etcd_cluster.Node]:

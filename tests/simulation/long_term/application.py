@@ -42,6 +42,7 @@ from relations.peer import goal_state, network, schema
 from relations.peer.relation import Peers
 from simulation.long_term.member import LockedOutError, Member, verify
 from support import fake_unit, state_files
+from support.unit_records import change_unit
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -280,7 +281,7 @@ class Application:
                     case steps.MoveLeader():
                         self._raft_leader = step.to
                     case steps.ReleaseLock():
-                        node.state.update_me(released_lock=seen.restart_lock.number)
+                        node.state.update_progress(released_lock=seen.restart_lock.number)
                     case steps.RenewCAs() | steps.Rotate() | steps.Grant():
                         fake_unit.executor(node).do(step)
                         return planned, seen
@@ -291,7 +292,8 @@ class Application:
         peers, record, rotations = node.peers, node.peers.generation(), node.peers.rotations()
         etcd = self._etcd(member) if record else view.Etcd(view.Service.STOPPED)
         disk = view.Disk(record.token, member=node.member) if record else view.Disk()
-        node.state.update_me(
+        node.state.me = change_unit(
+            node.state.me,
             peer_url=node.peer_url,
             client_url=node.client_url,
             presented_cas=trust_state.signing_cas(member.disk, rotations),

@@ -17,13 +17,15 @@ from cluster.model import generation as generation_model
 from cluster.model import mode, steps
 from cluster.model.generation import Generation, SourceDetail
 from cluster.model.rotation_record import Rotation, RotationStage
-from cluster.model.view import DiskFacts, Member, Policy, Releases, Service, Unit, View
+from cluster.model.unit_record import DiskFacts, Unit
+from cluster.model.view import Member, Policy, Releases, Service, View
 from cluster.plan import Plan
 from cluster.rules import bootstrap, join, leave, local_member, restore
 from cluster.takeover import rules as takeover_rules
 from cluster.upgrade import direct_switch, preflight, release_transfer, rollout
 from simulation.membership import check, simulator, takeover
 from support.any_record import replace
+from support.unit_records import change_unit
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -47,7 +49,7 @@ def _without(rule: Any, instead: Any = _never) -> Any:
 
 
 def _me(view: View, **values: object) -> View:
-    units = tuple(replace(u, **values) if u.name == view.me else u for u in view.units)
+    units = tuple(change_unit(u, **values) if u.name == view.me else u for u in view.units)
     return replace(view, units=units)
 
 
@@ -76,7 +78,8 @@ def _bootstrap_alone(view: View) -> Plan:
 def _prefer_oldest_disk(view: View) -> Plan:
     """Plan as if the oldest disk were the newest."""
     units = tuple(
-        replace(u, facts=u.facts and DiskFacts(1, -u.facts.index, 0)) for u in view.units
+        change_unit(u, facts=u.disk.facts and DiskFacts(1, -u.disk.facts.index, 0))
+        for u in view.units
     )
     disk = view.disk
     if disk.facts:
@@ -218,7 +221,7 @@ def _lost_by_silence(view: View) -> bool:
 
 def _lost_at_once(view: View) -> bool:
     """Declare total loss at once, without waiting for a joining unit to report its data."""
-    asked = tuple(replace(u, no_quorum=True) for u in view.units)
+    asked = tuple(change_unit(u, no_quorum=True) for u in view.units)
     since = (
         () if view.generation is None else ((queries.no_quorum_timer_key(view.generation), -1e9),)
     )
@@ -336,7 +339,7 @@ def _taken_for_done(stage: RotationStage) -> Any:
 
 def _pending_among_reported(view: View, record: Rotation) -> list[str]:
     """Ignore units that have not reported their trusted CAs."""
-    reported = [unit for unit in view.units if unit.trusted_cas]
+    reported = [unit for unit in view.units if unit.tls.trusted_cas]
     return [unit.name for unit in reported if not rotation._is_done(unit, record)]
 
 
@@ -580,7 +583,8 @@ BUGS: dict[str, tuple[Callable[[], Any], Any]] = {
     "downgrades before the data is converted": (_hurried_down, planner.plan),
     "rolls back to a release that cannot read the data": (
         lambda: _patch(
-            rollout._can_roll_back, lambda view: bool(queries.own_unit(view).previous_release)
+            rollout._can_roll_back,
+            lambda view: bool(queries.own_unit(view).installed.previous_release),
         ),
         planner.plan,
     ),

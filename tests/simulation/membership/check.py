@@ -196,9 +196,9 @@ class History:
         if world.answer(leader, world.generation)[1] is not None:
             return
         disks = {
-            bag.name: bag.facts.index
+            bag.name: bag.disk.facts.index
             for bag in world.bags.values()
-            if bag.facts and bag.name in world.machines and world.machines[bag.name].alive
+            if bag.disk.facts and bag.name in world.machines and world.machines[bag.name].alive
         }
         if leader.current is not None:
             disks[leader.name] = leader.current.index
@@ -690,7 +690,9 @@ class History:
                 world.log(f"OPERATOR kill etcd on {machine.name}")
                 world.run(machine)
         said = [plan.message for plan in world.ended.values()]
-        said += [bag.failure.reason for bag in world.bags.values() if bag.failure]
+        said += [
+            bag.progress.failure.reason for bag in world.bags.values() if bag.progress.failure
+        ]
         if any("Attach a release" in message for message in said):
             self.attach(0, "")
         blocked = [p.message for p in world.ended.values() if p.status == "blocked"]

@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING
 
 from cluster.analysis import queries
 from cluster.model import steps
-from cluster.model.view import Boot, RebootRequest, View
+from cluster.model.unit_record import Boot
+from cluster.model.view import RebootRequest, View
 from simulation.membership import check, pauses, simulator
 from simulation.membership.simulator import Hook, Machine, Violation
 from support.any_record import replace

@@ -42,29 +42,25 @@ from cluster.model import generation, rotation_record, steps, upgrade_record, ve
 from cluster.model.generation import Generation, InitialMember, LocalFile, SourceDetail
 from cluster.model.role_record import RoleRecord
 from cluster.model.rotation_record import Rotation, RotationStage
+from cluster.model.unit_record import DiskFacts, Failure, Fault, ReleaseOffer, RestartLock, Unit
 from cluster.model.upgrade_record import Upgrade
 from cluster.model.view import (
     Alarm,
     Disk,
-    DiskFacts,
     Etcd,
-    Failure,
-    Fault,
     Fenced,
     KnownVoters,
     Member,
     Policy,
-    ReleaseOffer,
     Releases,
-    RestartLock,
     Service,
-    Unit,
     View,
 )
 from cluster.plan import Plan
 from cluster.rules import alarms
 from cluster.status import narration
 from support.any_record import replace
+from support.unit_records import change_unit
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Iterable, Iterator
@@ -563,7 +559,7 @@ class World:
         detail = self.backup if self.tokens % 2 else FILE
         machine = self.machines[self.leader]
         _, found = self.answer(machine, self.generation)
-        disks = [bag.facts for bag in self.bags.values()]
+        disks = [bag.disk.facts for bag in self.bags.values()]
         if found is None and machine.current is not None:
             disks.append(DiskFacts(1, machine.current.index, machine.current.revision))
         high = revision_bump.first_revision(
@@ -831,9 +827,9 @@ class World:
         joins = len(machine.joins) - bisect.bisect(machine.joins, self.now - 3600)
         trusted, shows = _in_order(machine.trusts), _in_order(machine.presented_cas)
         on_volume = machine.current.number if machine.current else 0
-        started = max(hook.me.last_started, machine.last_started, on_volume)
+        started = max(hook.me.progress.last_started, machine.last_started, on_volume)
         ahead = data_gate.find_ahead(generation, started, machine.last_served())
-        hook.me = replace(
+        hook.me = change_unit(
             hook.me,
             ahead=ahead,
             peer_url=url or hook.me.peer_url,
@@ -1030,13 +1026,20 @@ class World:
         hook.leaves, machine.between = hook.dying and not machine.between, False
         bag = self.bags.get(machine.name, hook.me)
         hook.me = bag
-        if bag.last_started < machine.last_started or bag.released_lock < machine.released_lock:
-            started = max(bag.last_started, machine.last_started)
-            hook.me = _having_done(bag, started, max(bag.released_lock, machine.released_lock))
+        if (
+            bag.progress.last_started < machine.last_started
+            or bag.progress.released_lock < machine.released_lock
+        ):
+            started = max(bag.progress.last_started, machine.last_started)
+            hook.me = _having_done(
+                bag, started, max(bag.progress.released_lock, machine.released_lock)
+            )
         if self.rewound and hook.generation and hook.generation.token in machine.prepared:
-            started = min(hook.me.last_started, hook.generation.number - 1)  # as the driver does
-            hook.me = _having_done(hook.me, started, hook.me.released_lock)
-        hook.published_no_quorum = bag.no_quorum
+            started = min(
+                hook.me.progress.last_started, hook.generation.number - 1
+            )  # as the driver does
+            hook.me = _having_done(hook.me, started, hook.me.progress.released_lock)
+        hook.published_no_quorum = bag.cluster.no_quorum
         if self.rotated:
             yield  # The CA records that the hook read may be outdated by now.
         self.keep_certificates(machine, hook)
@@ -1120,13 +1123,13 @@ class World:
             if machine.current is None:
                 machine.last_started = begun
             if token := loop.token_being_started(step):
-                hook.me = replace(hook.me, failure=Failure(token, str(error)))
+                hook.me = change_unit(hook.me, failure=Failure(token, str(error)))
             return str(error)
         if isinstance(step, steps.Restart):
             yield
             self.run(machine)
             machine.released_lock = hook.restart_lock.number
-        started = max(hook.me.last_started, machine.last_started)
+        started = max(hook.me.progress.last_started, machine.last_started)
         hook.me = _having_done(hook.me, started, machine.released_lock)
         if isinstance(step, steps.ScheduleReconcile) and hook.leaves:
             self.now += WAIT
@@ -1216,7 +1219,7 @@ class World:
                 hook.bags.get(initial_member.unit),
                 self.machines.get(initial_member.unit),
             )
-            reported = bag is not None and bag.prepared == new.token
+            reported = bag is not None and bag.disk.prepared == new.token
             reported = reported or (
                 initial_member.unit == hook.unit and new.token in hook.prepared
             )
@@ -1249,7 +1252,7 @@ class World:
         there = any(
             token in m.retained or (m.current and m.current.token == token) for m in machines
         )
-        return there or any(token in (unit.token, unit.retained) for unit in reported)
+        return there or any(token in (unit.disk.token, unit.disk.retained) for unit in reported)
 
     def step(self, machine: Machine, hook: Hook, step: steps.Step) -> None:
         if isinstance(step, steps.ScheduleReconcile):
@@ -1325,7 +1328,7 @@ class World:
         best = max((d.index for d in here if d.token == token), default=0)
         if chosen is None or chosen.token != token:
             return  # The data was lost after the observation, so preparing it will fail.
-        if chosen.foreign and hook.view.unit(machine.name).foreign:
+        if chosen.foreign and hook.view.unit(machine.name).disk.foreign:
             raise Violation("automatic recovery from data that was replaced by hand")
         if chosen.foreign:
             return  # It was replaced after its unit's last report.
@@ -1359,7 +1362,7 @@ class World:
         hook.writes["authorities"] = {**self.authorities, step.domain: after}
 
     def do_Fail(self, machine: Machine, hook: Hook, step: steps.Fail) -> None:
-        hook.me = replace(hook.me, failure=Failure(step.token, step.reason))
+        hook.me = change_unit(hook.me, failure=Failure(step.token, step.reason))
 
     def founding_records(self, g: Generation) -> tuple[Record, ...]:
         return tuple(
@@ -1500,12 +1503,12 @@ class World:
         self.switch(machine, step.release)
 
     def do_RequestRelease(self, machine: Machine, hook: Hook, step: steps.RequestRelease) -> None:
-        hook.me = replace(hook.me, requested_release=step.release)
+        hook.me = change_unit(hook.me, requested_release=step.release)
 
     def do_ServeRelease(self, machine: Machine, hook: Hook, step: steps.ServeRelease) -> None:
         machine.releases = replace(machine.releases, served=True)
         machine.offer = ReleaseOffer(step.release, machine.url, 1, str(self.acts))
-        hook.me = replace(hook.me, release_offer=machine.offer)
+        hook.me = change_unit(hook.me, release_offer=machine.offer)
 
     def do_StopServingRelease(
         self, machine: Machine, hook: Hook, step: steps.StopServingRelease
@@ -1520,7 +1523,7 @@ class World:
         self.do_Switch(machine, hook, steps.Switch(step.offers[0].release))
 
     def do_SwitchBack(self, machine: Machine, hook: Hook, step: steps.SwitchBack) -> None:
-        hook.me = replace(
+        hook.me = change_unit(
             hook.me, upgrade_failure=Failure(str(step.number), step.reason), checked_upgrade=0
         )
         self.switch(machine, step.release)
@@ -1549,9 +1552,9 @@ class World:
     def do_DryRun(self, machine: Machine, hook: Hook, step: steps.DryRun) -> None:
         number = step.record.number
         if self.faulty.get(step.record.to) == "tried":
-            hook.me = replace(hook.me, upgrade_failure=Failure(str(number), "it panics"))
+            hook.me = change_unit(hook.me, upgrade_failure=Failure(str(number), "it panics"))
         else:
-            hook.me = replace(hook.me, checked_upgrade=number, upgrade_failure=None)
+            hook.me = change_unit(hook.me, checked_upgrade=number, upgrade_failure=None)
 
     def do_ReleaseLock(self, machine: Machine, hook: Hook, step: steps.ReleaseLock) -> None:
         machine.released_lock = hook.restart_lock.number
@@ -1593,7 +1596,10 @@ class World:
         saw = [m.version for m in hook.view.etcd.members or () if m.version]
         if versions.minor_of(release) != min(map(versions.minor_of, saw)):
             raise Violation(f"{machine.name} joins with {release} alongside {', '.join(saw)}")
-        record, reported = hook.upgrade, {unit.release for unit in hook.view.units} - {""}
+        record, reported = (
+            hook.upgrade,
+            {unit.installed.release for unit in hook.view.units} - {""},
+        )
         failed = (
             record and record.phase is upgrade_record.UpgradePhase.FAILED and record.to == release
         )
@@ -1769,9 +1775,9 @@ _unit, _facts, _releases = _once(Unit), _once(DiskFacts), _once(Releases)
 
 
 def _having_done(unit: Unit, last_started: int, released_lock: int) -> Unit:
-    if unit.last_started == last_started and unit.released_lock == released_lock:
+    if unit.progress.last_started == last_started and unit.progress.released_lock == released_lock:
         return unit
-    return replace(unit, last_started=last_started, released_lock=released_lock)
+    return change_unit(unit, last_started=last_started, released_lock=released_lock)
 
 
 @_once

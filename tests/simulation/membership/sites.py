@@ -18,6 +18,7 @@ from cluster.rules import bootstrap
 from simulation.membership import simulator, takeover
 from simulation.membership.simulator import Refused, Violation
 from support.any_record import replace
+from support.unit_records import change_unit
 
 FOLDER = "primary"
 
@@ -113,7 +114,7 @@ class Site:
         label = self.readable[machine.name] = self.find_order(hook.role_record)
         if (label or not self.online) and plan.depends_on_order(view):
             if label:
-                hook.me = replace(hook.me, replaced_by=label)
+                hook.me = change_unit(hook.me, replaced_by=label)
                 view = super().observe(machine, hook)
             else:
                 view = replace(view, order_problem="the remote is unreachable")

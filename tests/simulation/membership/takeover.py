@@ -21,7 +21,8 @@ from cluster.analysis import identity, queries
 from cluster.model import mode, steps, versions
 from cluster.model.generation import Generation, Source, Takeover, TakeoverPhase
 from cluster.model.role_record import RoleRecord
-from cluster.model.view import Disk, Etcd, Failure, Policy, Releases, View
+from cluster.model.unit_record import Failure
+from cluster.model.view import Disk, Etcd, Policy, Releases, View
 from cluster.modes import table
 from cluster.plan import Plan, State
 from cluster.takeover import preconditions, rules
@@ -31,6 +32,7 @@ from simulation.membership import check, simulator
 from simulation.membership.simulator import Data, Hook, Machine, Record, Refused, Violation
 from simulation.membership.twin import Twin
 from support.any_record import replace
+from support.unit_records import change_unit
 
 TOKEN = "t0"
 OLD_CA, OWN_CA = "old", "own"
@@ -213,7 +215,7 @@ class World(simulator.World):
             examines = (waiting or joins) and not hook.dying
             problem = self.examine(machine, hook, releases)[1] if examines else ""
             report = Failure(rules.report_key(record), problem)
-            hook.me = replace(hook.me, takeover=report)
+            hook.me = change_unit(hook.me, takeover=report)
 
     def examine(
         self, machine: Machine, hook: Hook, releases: Releases
@@ -230,7 +232,10 @@ class World(simulator.World):
         )
         errors = {m.id: "connection refused" for m in members if m.client_urls and not m.version}
         old = OldCluster(etcd.cluster_id or 0, members, etcd.leader or 0, client_errors=errors)
-        available = (*releases.bundled, *(unit.release for unit in units if unit.release))
+        available = (
+            *releases.bundled,
+            *(unit.installed.release for unit in units if unit.installed.release),
+        )
         unit = Joiner("etcd", replace(releases, bundled=available), _ROOMY, _ROOMY)
         checks = preconditions.check_all(old, unit)
         return old, next((each.message for each in checks if not each.ok), "")

@@ -12,8 +12,9 @@ from cluster.model.generation import Source
 from cluster.model.mode import Mode, Operation
 from cluster.model.role_record import Order, RoleRecord
 from cluster.model.rotation_record import Rotation
+from cluster.model.unit_record import RestartLock
 from cluster.model.upgrade_record import Upgrade
-from cluster.model.view import Disk, Fenced, Releases, RestartLock
+from cluster.model.view import Disk, Fenced, Releases
 from cluster.modes import promotion
 from cluster.rules import restore
 from support.any_record import replace

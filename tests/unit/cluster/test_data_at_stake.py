@@ -7,7 +7,8 @@ import pytest
 from cluster import plan
 from cluster.model import generation, steps
 from cluster.model.generation import InitialMember, LocalFile, SourceDetail
-from cluster.model.view import Disk, DiskFacts, Failure, Policy, Service, StoredMembers, Unit, View
+from cluster.model.unit_record import DiskFacts, Failure, StoredMembers, Unit
+from cluster.model.view import Disk, Policy, Service, View
 from support.any_record import replace
 from unit.cluster.views import (
     STOPPED,

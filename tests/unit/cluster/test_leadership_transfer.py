@@ -8,7 +8,7 @@ import pytest
 
 from cluster import plan as planner
 from cluster.model import steps
-from cluster.model.view import Fault
+from cluster.model.unit_record import Fault
 from cluster.rules import stalls
 from support.any_record import replace
 from unit.cluster.views import do, etcd, member, unit, view

@@ -6,7 +6,8 @@ import pytest
 
 from cluster import pause, plan
 from cluster.model import steps
-from cluster.model.view import Alarm, Disk, Fault, Policy, RestartLock, View
+from cluster.model.unit_record import Fault, RestartLock
+from cluster.model.view import Alarm, Disk, Policy, View
 from cluster.upgrade import preflight
 from support.any_record import replace
 from unit.cluster.rules.fault_views import stalled

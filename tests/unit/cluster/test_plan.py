@@ -10,24 +10,14 @@ import pytest
 from cluster import plan as planner
 from cluster.analysis import queries, quorum_loss, unit_report
 from cluster.model import generation as generation_model
-from cluster.model import steps
+from cluster.model import steps, unit_record
 from cluster.model import view as view_model
 from cluster.model.generation import Generation, LocalFile, SourceDetail, Survivor
-from cluster.model.view import (
-    Alarm,
-    Disk,
-    DiskFacts,
-    Failure,
-    Fenced,
-    KnownVoters,
-    Policy,
-    RestartLock,
-    Service,
-    Unit,
-    View,
-)
+from cluster.model.unit_record import DiskFacts, Failure, RestartLock, Unit
+from cluster.model.view import Alarm, Disk, Fenced, KnownVoters, Policy, Service, View
 from cluster.rules import bootstrap
 from support.any_record import replace
+from support.unit_records import change_unit
 from unit.cluster.views import (
     RUNNING,
     STOPPED,
@@ -458,7 +448,7 @@ class TestRestore:
 
     def test_dead_initial_member_is_dropped_from_proposal_if_cluster_has_no_data(self) -> None:
         v = self.lagging(etcd=silent(), disk=Disk(prepared=("two",)))
-        v = replace(v, units=tuple(replace(u, token=None) for u in v.units))
+        v = replace(v, units=tuple(change_unit(u, token=None) for u in v.units))
         (propose,) = planner.plan(v).steps
         assert isinstance(propose, steps.Propose)
         assert propose.proposal is not None
@@ -966,7 +956,7 @@ class TestQuorumLost:
         old = ("etcd/0", "etcd/1", "etcd/2")
         left = [unit(1, voters=old, voters_of="one")]
         left += [unit(n, voters=tuple(f"etcd/{v}" for v in range(n + 1))) for n in (3, 4)]
-        left = [replace(u, voters_of="one") for u in left]
+        left = [change_unit(u, voters_of="one") for u in left]
         v = view(1, units=tuple(left), etcd=silent())
         assert not quorum_loss.majority_removed(v)
 
@@ -1045,7 +1035,7 @@ class TestQuorumLost:
     @pytest.mark.parametrize(("revision", "action"), [(8, "recover"), (0, "restore")])
     def test_status_for_damaged_wal_suggests_recover(self, revision: int, action: str) -> None:
         """Revision 0 means that the database file is unreadable too."""
-        facts = view_model.DiskFacts(2, 9, revision)
+        facts = unit_record.DiskFacts(2, 9, revision)
         disk = Disk(token="one", facts=facts, broken="bad WAL", wal_damaged=True)
         failed = silent(view_model.Service.FAILED)
         v = view(disk=disk, etcd=failed, units=(unit(0),), planned=1, timers=(("silent:1", 1.0),))

@@ -6,7 +6,8 @@ import pytest
 
 from cluster import plan as planner
 from cluster.model.generation import Source, SourceDetail
-from cluster.model.view import Disk, Failure, Policy, View
+from cluster.model.unit_record import Failure
+from cluster.model.view import Disk, Policy, View
 from cluster.rules import restore
 from support.any_record import replace
 from unit.cluster.views import STOPPED, changed, do, emptied, record, silent, unit, view

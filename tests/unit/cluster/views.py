@@ -8,15 +8,10 @@ from cluster import plan as planner
 from cluster.model import generation as generation_model
 from cluster.model import steps
 from cluster.model.generation import Generation, InitialMember
-from cluster.model.view import (
-    Disk,
-    Etcd,
-    Member,
-    Service,
-    Unit,
-    View,
-)
+from cluster.model.unit_record import Unit
+from cluster.model.view import Disk, Etcd, Member, Service, View
 from support.any_record import replace
+from support.unit_records import change_unit, make_unit
 
 RUNNING, STOPPED = Service.RUNNING, Service.STOPPED
 
@@ -37,7 +32,7 @@ def record(*numbers: int, **values: Any) -> Generation:
 
 
 def unit(number: int, **values: Any) -> Unit:
-    base = Unit(
+    base = make_unit(
         f"etcd/{number}",
         peer_url=url(number),
         client_url=url(number),
@@ -45,7 +40,7 @@ def unit(number: int, **values: Any) -> Unit:
         started=True,
         last_started=1,
     )
-    return replace(base, **values)
+    return change_unit(base, **values)
 
 
 def member(number: int, **values: Any) -> Member:
@@ -56,7 +51,7 @@ def member(number: int, **values: Any) -> Member:
 def emptied(number: int, **values: Any) -> Unit:
     """Return a unit that has lost its data and reaches no quorum."""
     base = unit(number, token=None, started=False, known_token="one", no_quorum=True)
-    return replace(base, **values)
+    return change_unit(base, **values)
 
 
 def blank(number: int) -> Member:
@@ -105,7 +100,7 @@ def do(v: View) -> list[str]:
 
 
 def changed(v: View, number: int, **values: Any) -> View:
-    units = tuple(replace(u, **values) if u.name == f"etcd/{number}" else u for u in v.units)
+    units = tuple(change_unit(u, **values) if u.name == f"etcd/{number}" else u for u in v.units)
     return replace(v, units=units)
 
 

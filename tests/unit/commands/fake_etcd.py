@@ -9,7 +9,8 @@ from typing import Any
 import errors
 from cluster.model import generation
 from cluster.model.generation import Generation, InitialMember, Rollback
-from cluster.model.view import Alarm, DiskFacts, Member
+from cluster.model.unit_record import DiskFacts
+from cluster.model.view import Alarm, Member
 from etcd import proto
 from etcd.client import responses
 from etcd.client.api import Client

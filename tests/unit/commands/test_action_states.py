@@ -21,7 +21,8 @@ from cluster.model.generation import (
     Takeover,
     TakeoverPhase,
 )
-from cluster.model.view import Alarm, Disk, Member, Unit
+from cluster.model.unit_record import Unit
+from cluster.model.view import Alarm, Disk, Member
 from cluster.status import messages
 from commands import etcd_admin
 from commands.framework import action_base

@@ -17,7 +17,7 @@ from backup.admin.undelete.planner import PlanFindings
 from backup.admin.undelete.procedure import UndeleteOutcome
 from backup.remote import selection
 from backup.remote.selection import Choice
-from cluster.model.view import Unit
+from cluster.model.unit_record import Unit
 from commands import etcd_admin
 from commands.framework import admin_host, registry
 from commands.framework.result import CommandResult

@@ -8,11 +8,13 @@ from backup import keeper_files
 from backup.keeper_files import KnownPeers
 from cluster.model import generation
 from cluster.model.generation import Generation, InitialMember
-from cluster.model.view import DiskFacts, Service, Unit
+from cluster.model.unit_record import DiskFacts, Unit
+from cluster.model.view import Service
 from commands.recovery import recover_preview
 from etcd.server import service
 from hook.backups import fencing
 from support import fake_unit
+from support.unit_records import make_unit
 
 
 def test_new_leader_lists_members_from_databags(tmp_path, monkeypatch):
@@ -26,7 +28,7 @@ def test_new_leader_lists_members_from_databags(tmp_path, monkeypatch):
     )
     record = Generation(1, "one", generation.Source.NEW, initial_members, confirmed=True)
     voters = ("etcd/1", "etcd/2", "etcd/3")
-    old = Unit("etcd/1", peer_url="https://b:2380", voters=voters, voters_of="one")
+    old = make_unit("etcd/1", peer_url="https://b:2380", voters=voters, voters_of="one")
     peers = fake_unit.Peers(name="etcd/7", published=Unit("etcd/7"), record=record, others=(old,))
     node = fake_unit.create(tmp_path, peers)
     states, advice = recover_preview.check_other_members(node, "etcd/7")

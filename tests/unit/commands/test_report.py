@@ -13,7 +13,7 @@ from backup import keeper_files
 from backup.catalog.signing import Keys
 from backup.remote.settings import RemoteSettings
 from cluster.maintenance.model import Contents, MaintenanceReport, Prefix
-from cluster.model import generation, upgrade_record, view
+from cluster.model import generation, unit_record, upgrade_record
 from commands.diagnostics import redaction, report, report_sections
 from keeper.maintenance import store
 
@@ -157,8 +157,8 @@ def test_peer_section_has_nested_records():
         generation=lambda: generation.Generation(2, "two", generation.Source.BACKUP, (), detail),
         proposal=lambda: None,
         upgrade=lambda: upgrade_record.Upgrade(1, "3.5.35-a", "3.6.16-b"),
-        restart_lock=view.RestartLock,
-        units=lambda: [view.Unit("etcd/0")],
+        restart_lock=unit_record.RestartLock,
+        units=lambda: [unit_record.Unit("etcd/0")],
     )
     section = json.loads(report._peers(types.SimpleNamespace(peers=peers)))
     assert section["generation"]["detail"]["path"] == "/snapshot.db"

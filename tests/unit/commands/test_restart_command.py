@@ -9,7 +9,8 @@ from typing import Any
 import pytest
 
 from cluster.model.mode import Mode, Operation, Stage
-from cluster.model.view import Boot, RebootRequest
+from cluster.model.unit_record import Boot
+from cluster.model.view import RebootRequest
 from commands.framework.action_base import ActionError
 from commands.members import restart
 from hook.reconcile import fast_path

@@ -25,7 +25,7 @@ from cluster.model.generation import (
     RemoteBackup,
     Rollback,
 )
-from cluster.model.view import Unit
+from cluster.model.unit_record import Unit
 from commands import actions, etcd_admin
 from commands.backups import diff_backup
 from commands.framework.action_base import ActionError, ActionHost
@@ -45,6 +45,7 @@ from machine import juju_exec, waiting
 from support import fake_unit
 from support.any_record import replace
 from support.snapshot_archives import SNAPSHOT, tar
+from support.unit_records import change_unit, make_unit
 from unit.backup.pitr.sample_archive import base
 
 MIB = 1 << 20
@@ -61,7 +62,7 @@ class Peers(fake_unit.Peers):
 @pytest.fixture
 def charm(tmp_path, monkeypatch):
     """The leader of a one-unit cluster, with a backup and an attached snapshot."""
-    me = Unit("etcd/0", peer_url="https://198.18.0.1:2380", token="one")
+    me = make_unit("etcd/0", peer_url="https://198.18.0.1:2380", token="one")
     online = types.SimpleNamespace(revision=lambda: 9, auth_enabled=lambda: False)
     online.count = lambda prefix="": 0
     settings = Settings(quota_bytes=64 * MIB)
@@ -133,7 +134,7 @@ def test_restore_stops_if_it_would_empty_the_cluster(charm, monkeypatch, params,
     if cluster == "does not respond":
         node.online = None
     if cluster == "has no data":
-        node.peers.published = replace(node.peers.published, token=None)
+        node.peers.published = change_unit(node.peers.published, token=None)
     if cluster in ("has keys", "does not respond"):
         with pytest.raises(ActionError, match="allow-empty=true"):
             run(charm, params)
@@ -253,7 +254,7 @@ def test_prepare_checks_quota_unless_all_data_is_lost(charm, monkeypatch, has_da
     run(charm, {"revision": 7})
     node, proposal, restored = charm.build_node(), charm.peers.proposal(), []
     node.state.settings = Settings(quota_bytes=MIB)
-    node.peers.published = replace(node.peers.published, token="one" if has_data else None)
+    node.peers.published = change_unit(node.peers.published, token="one" if has_data else None)
     monkeypatch.setattr(prepare, "_source", lambda *_: fetch.FileSource(str(charm.file)))
     monkeypatch.setattr(prepare.in_place, "restore", lambda *_, **__: restored.append(True))
     with pytest.raises(QuotaError) if has_data else contextlib.nullcontext():

@@ -12,7 +12,7 @@ import pytest
 from cluster.model import generation, rotation_record
 from cluster.model.generation import Generation
 from cluster.model.rotation_record import Rotation
-from cluster.model.view import Unit
+from cluster.model.unit_record import Unit
 from commands.security import rotate_ca
 from support import fake_unit
 from tls import issued

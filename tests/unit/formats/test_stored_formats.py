@@ -32,7 +32,7 @@ from cluster.access.model import Refusal, Rejection
 from cluster.analysis.routing import Pool
 from cluster.maintenance.model import Hold, MaintenanceState
 from cluster.model.mode import Operation, Stage
-from cluster.model.view import Fault
+from cluster.model.unit_record import Fault
 from etcd.admin import drain
 from etcd.changelog import segment
 from etcd.datadir import retained, stamp

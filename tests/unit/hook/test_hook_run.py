@@ -16,7 +16,8 @@ from backup import keeper_files
 from cluster import leadership, plan
 from cluster.model import steps
 from cluster.model.generation import Generation, Source
-from cluster.model.view import Disk, Etcd, RestartLock
+from cluster.model.unit_record import RestartLock
+from cluster.model.view import Disk, Etcd
 from hook import run
 from hook.access.manager import AccessStatus
 from hook.backups.manager import BackupProblem
@@ -156,7 +157,7 @@ def test_update_status_with_changes_disables_next_fast_path(leader, monkeypatch,
     monkeypatch.setattr(run.db_clients, "publish", lambda *_, **__: None)
     monkeypatch.setattr(operator_clients, "record_issued", lambda _: None)
     unit = node(leader.peers, event=ops.UpdateStatusEvent(None))
-    unit.state.update_me(started=changed)
+    unit.state.update_etcd(started=changed)
     keyring = types.SimpleNamespace(update_crl=lambda: None, has_current_crl=lambda: True)
     certs = run.CertificateUpdate(keyring, CertificateStatus(True), unchanged=True, pins_version=0)
     assert run.serve_clients(leader, unit, certs, steady=True).busy is changed

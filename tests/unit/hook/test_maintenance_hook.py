@@ -26,8 +26,9 @@ from cluster.model.generation import Generation, Source
 from cluster.model.mode import Stage, derive
 from cluster.model.role_record import RoleRecord
 from cluster.model.rotation_record import Rotation
+from cluster.model.unit_record import RestartLock, Unit
 from cluster.model.upgrade_record import Upgrade, UpgradePhase
-from cluster.model.view import Alarm, Disk, Etcd, Member, RestartLock, Unit
+from cluster.model.view import Alarm, Disk, Etcd, Member
 from hook import advisories, maintenance
 from hook.context.settings import Problem, Settings, SettingsError
 from hook.context.unit import Observation
@@ -36,6 +37,7 @@ from keeper.maintenance import store
 from machine import files
 from support import fake_unit, strict_options
 from support.any_record import replace
+from support.unit_records import make_unit
 
 DEGRADED = UnitStatus("degraded", "waiting", "NOSPACE")
 HEALTHY = UnitStatus("healthy", "active", "Healthy")
@@ -50,7 +52,7 @@ STOPPED = [
     ),
 ]
 CONFIRMED = Generation(1, "t", Source.NEW, (), confirmed=True)
-MEMBER = Unit("etcd/0", token="t", released_lock=1)
+MEMBER = make_unit("etcd/0", token="t", released_lock=1)
 
 
 QUOTA_REJECTED = (Problem(("quota-backend-bytes",), "rejected"),)
@@ -102,7 +104,7 @@ def test_advice_never_exceeds_the_maximum_quota(amend):
 def test_status_for_full_disk_gives_no_other_advice(amend):
     report, restarting = (
         MaintenanceReport(MaintenanceState.NO_DISK_SPACE, True),
-        [Unit("db/0", stale=True)],
+        [make_unit("db/0", stale=True)],
     )
     status = amend(report, DEGRADED, units=restarting, problems=QUOTA_REJECTED)
     assert "free up 64 MiB" in status.message
@@ -117,7 +119,7 @@ def test_no_quota_advice_while_options_are_rejected(amend):
 
 def test_no_quota_advice_while_a_member_is_dead(amend):
     """The members cannot restart with a higher quota while one of them is down."""
-    dead, waiting = Member(1, "db-2", (), ()), [Unit("db/0", stale=True)]
+    dead, waiting = Member(1, "db-2", (), ()), [make_unit("db/0", stale=True)]
     message = amend(STOPPED[0], DEGRADED, units=waiting, members=(dead,)).message
     assert "db-2" in message
     assert "quota" not in message
@@ -136,7 +138,7 @@ def test_stale_report_is_ignored(amend):
 
 def test_unit_is_not_blocked_during_rolling_restart(amend):
     """Otherwise the status would ask for twice the quota that is being applied."""
-    assert amend(STOPPED[0], DEGRADED, units=[Unit("db/0", stale=True)]) == DEGRADED
+    assert amend(STOPPED[0], DEGRADED, units=[make_unit("db/0", stale=True)]) == DEGRADED
 
 
 def test_skipped_defrag_leaves_the_unit_active(amend):

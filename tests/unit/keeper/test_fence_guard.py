@@ -19,7 +19,7 @@ import pytest
 import errors
 from backup import keeper_files
 from backup.keeper_files import KnownPeers
-from cluster.model import generation, rotation_record, view
+from cluster.model import generation, rotation_record, unit_record
 from cluster.model.generation import Generation, InitialMember
 from cluster.model.view import Fenced, Member
 from etcd.datadir import stamp
@@ -418,11 +418,11 @@ class Node:
     def __init__(self, at: pathlib.Path) -> None:
         self.root = DataRoot(at)
         self.peers = self
-        self.others: tuple[view.Unit, ...] = ()
+        self.others: tuple[unit_record.Unit, ...] = ()
         self.members = None
 
-    def units(self) -> tuple[view.Unit, ...]:
-        return (view.Unit("etcd/0", peer_url="https://a:2380"), *self.others)
+    def units(self) -> tuple[unit_record.Unit, ...]:
+        return (unit_record.Unit("etcd/0", peer_url="https://a:2380"), *self.others)
 
     def generation(self) -> Generation:
         initial_members = tuple(
@@ -488,7 +488,7 @@ def test_newest_former_members_are_kept(tmp_path, monkeypatch):
     node = Node(tmp_path)
     node.sees(("etcd-0", "https://a:2380"))
     for number in range(1, 60):
-        node.others = (view.Unit(f"etcd/{number}", peer_url=f"https://n{number}:2380"),)
+        node.others = (unit_record.Unit(f"etcd/{number}", peer_url=f"https://n{number}:2380"),)
         fencing.write_fence_config(node)
     known = keeper_files.INPUTS.read().peers
     assert known is not None

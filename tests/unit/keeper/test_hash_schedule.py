@@ -8,7 +8,8 @@ import time
 import pytest
 
 from backup import keeper_status, worker
-from cluster.model.view import Fault, Member
+from cluster.model.unit_record import Fault
+from cluster.model.view import Member
 from etcd.client.comparison import Comparison, HashKV
 from etcd.datadir.root import DataRoot
 from etcd.faults import check_reports, fault_reports

@@ -14,7 +14,7 @@ import pytest
 import yaml
 
 from backup.archiver_status import ArchiverStatus
-from cluster.model.view import Fault
+from cluster.model.unit_record import Fault
 from keeper import exporter, metrics
 from keeper.monitor import Reachability
 from support import keeper_config, memory_store

@@ -21,6 +21,7 @@ from hook.migration import pending, records
 from relations import db
 from relations.peer.relation import Peers
 from support.any_record import replace
+from support.unit_records import make_unit
 from tls import certificate, revocation
 from tls.ca import CA, ClusterCAs, Usage
 
@@ -63,7 +64,7 @@ class Unit:
         with self._juju.hook(state) as charm:
             node = types.SimpleNamespace(
                 peers=Peers(charm),
-                state=types.SimpleNamespace(me=types.SimpleNamespace(started=started)),
+                state=types.SimpleNamespace(me=make_unit("etcd/0", started=started)),
                 members=self.members,
                 mode=Mode(),
                 schedule_reconcile_exactly=lambda _: None,

@@ -18,6 +18,7 @@ from hook.certificates import operator_clients
 from minijuju.agent import actions
 from relations.peer.relation import Peers
 from relations.peer.schema import PeerError
+from support.unit_records import make_unit
 from tls import client_archive, revocation
 from tls import issued as tls_issued
 from tls.ca import ClusterCAs
@@ -53,7 +54,7 @@ def run_hook(juju, monkeypatch, tmp_path):
                 unit=unit,
                 peers=Peers(charm),
                 mode=Mode(),
-                state=types.SimpleNamespace(me=types.SimpleNamespace(started=False)),
+                state=types.SimpleNamespace(me=make_unit("etcd/0", started=False)),
                 admin_tls=lambda: types.SimpleNamespace(ca=tmp_path / "ca.pem"),
             )
             found = act(node)

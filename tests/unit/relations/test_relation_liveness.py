@@ -12,7 +12,7 @@ import types
 import ops
 import pytest
 
-from cluster.model.view import Unit
+from cluster.model.unit_record import Unit
 from machine import processes
 from relations import certificates, cos, db, etcd_client, haproxy, liveness, s3
 from relations.peer import network

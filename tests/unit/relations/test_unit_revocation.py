@@ -12,11 +12,13 @@ from cryptography import x509
 from ops import testing
 
 from cluster.model.generation import Generation, RemoteBackup, Source
-from cluster.model.view import Member, Unit
+from cluster.model.unit_record import Unit
+from cluster.model.view import Member
 from hook.certificates import manager as certificate_manager
 from hook.certificates.manager import Keyring
 from relations import certificates
 from relations.peer.relation import Peers
+from support.unit_records import make_unit
 from tls import inventory, revocation, store
 from tls.ca import ClusterCAs
 
@@ -61,7 +63,7 @@ class Application:
         return Generation(2, "new", Source.BACKUP, (), RemoteBackup(previous_token="old"))
 
     def units(self) -> list[Unit]:
-        return [Unit(name, token=self.tokens[name]) for name in self.goal_state]
+        return [make_unit(name, token=self.tokens[name]) for name in self.goal_state]
 
     def goals(self) -> dict[str, bool]:
         return self.goal_state

@@ -10,7 +10,8 @@ from cluster.analysis.data_gate import DataVerdict, ServedData
 from cluster.model import steps
 from cluster.model.generation import Source
 from cluster.model.role_record import RoleRecord
-from cluster.model.view import Ahead, Disk, Fenced, Policy
+from cluster.model.unit_record import Ahead
+from cluster.model.view import Disk, Fenced, Policy
 from support.any_record import replace
 from unit.cluster.views import STOPPED, changed, record, silent, unit, view
 

@@ -10,7 +10,8 @@ from cluster import plan as planner
 from cluster.analysis import queries
 from cluster.model import steps
 from cluster.model.advisory import Topic
-from cluster.model.view import Boot, Policy, RebootRequest, RestartLock, View
+from cluster.model.unit_record import Boot, RestartLock
+from cluster.model.view import Policy, RebootRequest, View
 from support.any_record import replace
 from unit.cluster.views import changed, do, etcd, record, silent, unit, view
 

@@ -10,7 +10,8 @@ from cluster import plan
 from cluster.analysis import revision_bump
 from cluster.model import generation, steps
 from cluster.model.generation import Generation, SourceDetail
-from cluster.model.view import Disk, DiskFacts, Failure, Policy, View
+from cluster.model.unit_record import DiskFacts, Failure
+from cluster.model.view import Disk, Policy, View
 from support.any_record import replace
 from unit.cluster import views
 

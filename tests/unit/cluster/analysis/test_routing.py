@@ -11,8 +11,10 @@ from cluster.analysis import queries, routing
 from cluster.analysis.routing import Backend, Pool
 from cluster.model import steps
 from cluster.model.generation import Generation, InitialMember, Source
-from cluster.model.view import Disk, Etcd, Member, RestartLock, Service, Unit, View
+from cluster.model.unit_record import RestartLock, Unit
+from cluster.model.view import Disk, Etcd, Member, Service, View
 from support.any_record import replace
+from support.unit_records import change_unit
 
 STABLE = ("https://etcd.example.com:2379",)
 COVERS = frozenset({"etcd.example.com"})
@@ -21,7 +23,7 @@ COVERS = frozenset({"etcd.example.com"})
 def backend(number: int, port: int = 2379, alive: bool = True, **values: Any) -> Backend:
     address = f"10.0.0.{number}"
     unit = Unit(f"etcd/{number}", alive, f"https://{address}:2380", f"https://{address}:{port}")
-    return Backend(replace(unit, token="one", started=True), address, **values)
+    return Backend(change_unit(unit, token="one", started=True), address, **values)
 
 
 def member(number: int, **values: Any) -> Member:
@@ -62,7 +64,7 @@ def test_pool_omits_departing_unit():
 def test_load_balancer_omits_member_holding_restart_lock():
     lock = RestartLock("etcd/2", 4)
     assert choose(lock=lock) == pool(0, 1)
-    done = replace(BACKENDS[2], unit=replace(BACKENDS[2].unit, released_lock=4))
+    done = replace(BACKENDS[2], unit=change_unit(BACKENDS[2].unit, released_lock=4))
     assert choose(lock=lock, backends=(*BACKENDS[:2], done)) == pool(0, 1, 2)
 
 

@@ -7,7 +7,8 @@ import types
 import pytest
 
 from cluster.analysis import zones
-from cluster.model.view import Member, Unit
+from cluster.model.unit_record import Unit
+from cluster.model.view import Member
 from commands.members import member_list
 from hook.lifecycle.admin_command import AdminConfig
 from relations.peer import schema

@@ -12,8 +12,9 @@ from cluster.model import generation, rotation_record, steps
 from cluster.model.generation import Generation
 from cluster.model.rotation_record import Rotation
 from cluster.model.upgrade_record import Upgrade
-from cluster.model.view import Disk, Etcd, Member, Service, Unit, View
+from cluster.model.view import Disk, Etcd, Member, Service, View
 from support.any_record import replace
+from support.unit_records import change_unit, make_unit
 
 Stage = rotation_record.RotationStage
 NOW = 100_000.0
@@ -32,7 +33,7 @@ DONE: dict[Stage, dict[str, Any]] = {
 def view(record: Rotation | None, *finished: Stage, **values: Any) -> View:
     """Return the leader's view of a healthy cluster whose units have finished these stages."""
     units = tuple(
-        Unit(f"etcd/{n}", token="one", member_id=n, **DONE[stage])
+        make_unit(f"etcd/{n}", token="one", member_id=n, **DONE[stage])
         for n, stage in enumerate(finished or (Stage.TRUST,) * 3)
     )
     members = tuple(
@@ -65,7 +66,7 @@ def test_stage_waits_for_every_unit(record, stage):
     if before:
         assert rotation.advance(view(current, stage, before, stage)) is None
     done = view(current, stage, stage, stage)
-    leaving = replace(done.units[1], alive=False, trusted_cas=(), presented_cas=())
+    leaving = change_unit(done.units[1], alive=False, trusted_cas=(), presented_cas=())
     units = (done.units[0], leaving, done.units[2])
     assert rotation.advance(replace(done, units=units)) is None
     assert rotation.pending_units(replace(done, units=units), current) == ["etcd/1"]

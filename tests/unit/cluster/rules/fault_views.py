@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from cluster.model import view as view_model
+from cluster.model import unit_record
 from cluster.model.view import View
 from unit.cluster.views import changed, etcd, member, view
 
-Fault = view_model.Fault
+Fault = unit_record.Fault
 
 
 def stalled(me: int, fault: Fault = Fault.HUNG, other=2, raft_leader=100, **values) -> View:

@@ -7,10 +7,12 @@ import pytest
 from cluster import plan
 from cluster.analysis import queries
 from cluster.model import steps
-from cluster.model.view import Alarm, RestartLock, Unit
+from cluster.model.unit_record import RestartLock
+from cluster.model.view import Alarm
 from cluster.rules import alarms, stalls
 from simulation.membership import check
 from support.any_record import replace
+from support.unit_records import make_unit
 from unit.cluster.rules.fault_views import Fault, stalled
 from unit.cluster.views import changed, do, etcd, member, silent, view
 
@@ -97,7 +99,7 @@ def test_unchecked_copy_is_healthy_and_can_be_outvoted():
 
 
 def test_published_divergence_applies_to_that_member_only():
-    units = (Unit("etcd/1", member_id=101, fault=Fault.DIVERGED),)
+    units = (make_unit("etcd/1", member_id=101, fault=Fault.DIVERGED),)
     marked = alarms.mark_diverged(etcd(0, 0, 1, 2), units)
     assert [m.id for m in marked.members if m.diverged] == [101]
     replaced = etcd(0, 0, member(1, id=999), 2)

@@ -6,7 +6,8 @@ import pytest
 
 from cluster import plan
 from cluster.analysis import unit_report
-from cluster.model.view import Disk, KnownVoters, Policy, Service, Unit
+from cluster.model.unit_record import Unit
+from cluster.model.view import Disk, KnownVoters, Policy, Service
 from relations.peer import schema
 from simulation.membership import check
 from support.any_record import replace

@@ -8,8 +8,9 @@ from cluster import plan as planner
 from cluster.model import steps
 from cluster.model.generation import LocalFile, RemoteBackup, Rollback, Source, Survivor
 from cluster.model.repair import Repair
+from cluster.model.unit_record import Fault, RestartLock
 from cluster.model.upgrade_record import Upgrade, UpgradePhase
-from cluster.model.view import Alarm, Disk, Fault, Policy, RestartLock, Service, View
+from cluster.model.view import Alarm, Disk, Policy, Service, View
 from cluster.status import repairs
 from simulation.membership import check
 from support.any_record import replace

@@ -9,21 +9,9 @@ import pytest
 
 from cluster.model.generation import Generation, Rollback, Source
 from cluster.model.role_record import RoleRecord
+from cluster.model.unit_record import Ahead, DiskFacts, Failure, Fault, RestartLock
 from cluster.model.upgrade_record import UpgradePhase
-from cluster.model.view import (
-    Ahead,
-    Alarm,
-    Disk,
-    DiskFacts,
-    Failure,
-    Fault,
-    Fenced,
-    PeerPort,
-    Policy,
-    RestartLock,
-    Service,
-    View,
-)
+from cluster.model.view import Alarm, Disk, Fenced, PeerPort, Policy, Service, View
 from cluster.status import messages
 from cluster.status.messages import State
 from support.any_record import replace

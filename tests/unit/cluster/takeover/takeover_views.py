@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from cluster.model.generation import Source, Takeover, TakeoverPhase
-from cluster.model.view import Failure, Member, Policy, View
+from cluster.model.unit_record import Failure
+from cluster.model.view import Member, Policy, View
 from cluster.takeover import rules
 from support.any_record import replace
 from unit.cluster.views import changed, etcd, fresh, member, record, unit, view

@@ -11,7 +11,8 @@ import status_reasons
 from cluster import plan as planner
 from cluster.model.generation import TakeoverPhase
 from cluster.model.steps import Commit, MoveLeader, RemoveMember, ScheduleReconcile
-from cluster.model.view import Alarm, Disk, Failure, Policy, Service, View
+from cluster.model.unit_record import Failure
+from cluster.model.view import Alarm, Disk, Policy, Service, View
 from cluster.modes import table
 from cluster.plan import State
 from cluster.status import messages

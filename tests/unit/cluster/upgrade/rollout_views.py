@@ -25,7 +25,7 @@ def cluster(me: int = 0, to: str = NEW, **values: Any) -> View:
 
 def in_phase(view: View, phase: Phase, *done: int, settled: bool = True) -> View:
     """Return the view with an upgrade in this phase, and these units on the new release."""
-    record = Upgrade(1, OLD, view.units[0].staged, phase, generation=1)
+    record = Upgrade(1, OLD, view.units[0].installed.staged, phase, generation=1)
     members = list(view.etcd.members or ())
     for number in done:
         values = {

@@ -6,9 +6,11 @@ import pytest
 
 from cluster import plan
 from cluster.model import steps
-from cluster.model.view import ReleaseOffer, Releases, Unit
+from cluster.model.unit_record import ReleaseOffer
+from cluster.model.view import Releases
 from cluster.upgrade import rollout
 from support.any_record import replace
+from support.unit_records import make_unit
 from unit.cluster import views
 from unit.cluster.upgrade.rollout_views import (
     JOINS,
@@ -74,7 +76,7 @@ def test_local_release_needs_no_transfer():
 
 def test_member_serves_while_requested() -> None:
     view = cluster(1, to=NEXT, leader=False)
-    asked = replace(view, units=(*view.units, Unit("etcd/3", requested_release=OLD)))
+    asked = replace(view, units=(*view.units, make_unit("etcd/3", requested_release=OLD)))
     assert plan.plan(asked).steps == (steps.ServeRelease(OLD),)
     lent = Releases(OLD, NEXT, served=True)
     assert views.do(views.changed(replace(asked, releases=lent), 1, release_offer=LOAN)) == []

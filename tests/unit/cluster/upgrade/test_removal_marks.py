@@ -5,12 +5,14 @@ from __future__ import annotations
 import pytest
 
 from cluster.model import steps
+from cluster.model.unit_record import RestartLock
 from cluster.model.upgrade_record import Upgrade, UpgradePhase
-from cluster.model.view import Policy, Releases, RestartLock, Unit, View
+from cluster.model.view import Policy, Releases, View
 from commands.members import upgrade as actions
 from relations.peer import schema
 from simulation.membership import simulator
 from support.any_record import replace
+from support.unit_records import make_unit
 from unit.cluster import views
 from unit.cluster.juju_events import Events
 from unit.cluster.upgrade.route_views import V35, V36, cluster
@@ -102,5 +104,5 @@ def test_check_fails_if_the_only_member_is_marked():
 
 
 def test_databag_keeps_large_member_ids():
-    unit = Unit("etcd/0", marked_removed=((1 << 64) - 1,))
+    unit = make_unit("etcd/0", marked_removed=((1 << 64) - 1,))
     assert schema.decode_unit(unit.name, {"unit": schema.encode_unit(unit)}) == unit

@@ -9,8 +9,9 @@ from cluster.analysis import queries
 from cluster.model import generation, steps
 from cluster.model.generation import Generation
 from cluster.model.rotation_record import Rotation
+from cluster.model.unit_record import Failure, RestartLock, Unit
 from cluster.model.upgrade_record import Upgrade
-from cluster.model.view import Disk, Failure, Policy, Releases, RestartLock, Service, Unit, View
+from cluster.model.view import Disk, Policy, Releases, Service, View
 from cluster.upgrade import direct_switch, preflight, rollout
 from support.any_record import replace
 from unit.cluster import views

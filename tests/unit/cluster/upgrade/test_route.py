@@ -7,8 +7,9 @@ import pytest
 from cluster import plan as planner
 from cluster.model import steps
 from cluster.model.advisory import Topic
+from cluster.model.unit_record import DiskFacts
 from cluster.model.upgrade_record import Upgrade, UpgradePhase
-from cluster.model.view import Disk, DiskFacts, Releases
+from cluster.model.view import Disk, Releases
 from cluster.upgrade import preflight, rollout
 from support.any_record import replace
 from unit.cluster import views

@@ -8,7 +8,7 @@ import types
 
 import pytest
 
-from cluster.model.view import Fault
+from cluster.model.unit_record import Fault
 from etcd.faults import fault_reports, stall
 from support.any_record import replace
 

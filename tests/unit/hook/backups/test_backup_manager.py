@@ -18,7 +18,7 @@ from cluster.model.generation import (
     Generation,
     RemoteBackup,
 )
-from cluster.model.view import Unit
+from cluster.model.unit_record import Unit
 from hook.backups import related_remote, sources
 from hook.backups.manager import Backups
 from hook.backups.sources import RestoreSources
@@ -27,6 +27,7 @@ from hook.restore import prepare
 from keeper import systemd_unit
 from support import fake_unit, keeper_config, memory_store
 from support.stored_segments import Line
+from support.unit_records import make_unit
 
 
 @pytest.fixture(autouse=True)
@@ -73,7 +74,7 @@ def test_empty_cluster_can_skip_versions(tmp_path, monkeypatch, token):
     monkeypatch.setattr(Backups, "remote", lambda _: store)
     monkeypatch.setattr(Backups, "refusal", "")
     monkeypatch.setattr(sources.service, "version", lambda: (3, 5, 34))
-    node = fake_unit.create(tmp_path, fake_unit.Peers(published=Unit("etcd/0", token=token)))
+    node = fake_unit.create(tmp_path, fake_unit.Peers(published=make_unit("etcd/0", token=token)))
     with pytest.raises(errors.BackupError, match="from etcd 3") as refused:
         RestoreSources(Backups(node, selection.OFF, "here")).select("latest")
     assert ("attach etcd 3.7" in str(refused.value)) is (token is None)

@@ -16,7 +16,8 @@ from backup.pitr import tail
 from backup.remote import error_map, rclone
 from backup.remote.error_map import RemoteError
 from backup.remote.settings import RemoteSettings
-from cluster.model.view import Fault, Service
+from cluster.model.unit_record import Fault
+from cluster.model.view import Service
 from etcd.changelog.auth import AuthState
 from etcd.datadir import stamp as stamps
 from etcd.datadir.retained import RetainedData

@@ -16,7 +16,7 @@ from backup.pitr import auth_history
 from backup.remote import error_map, selection
 from backup.remote.error_map import RemoteError
 from cluster.model.generation import Generation, InitialMember, Source
-from cluster.model.view import Unit
+from cluster.model.unit_record import Unit
 from etcd.admin import peer_port
 from etcd.server import service
 from hook.backups import damage_reports, fencing

@@ -8,8 +8,9 @@ from types import SimpleNamespace
 import pytest
 
 import errors
-from cluster.model.view import Member, Unit
+from cluster.model.view import Member
 from hook.context import client_endpoints
+from support.unit_records import make_unit
 
 URLS = tuple(f"https://10.0.0.{number}:2379" for number in range(3))
 
@@ -22,7 +23,7 @@ def test_tarball_prefers_etcd_to_outdated_reports(responds, expected):
         return SimpleNamespace(members=[Member(n, f"etcd-{n}", (), (URLS[n],)) for n in range(3)])
 
     reported = {"started": True, "voters": ("etcd/0", "etcd/1")}
-    units = [Unit(f"etcd/{n}", client_url=URLS[n], **reported) for n in range(3)]
+    units = [make_unit(f"etcd/{n}", client_url=URLS[n], **reported) for n in range(3)]
     node = SimpleNamespace(
         peers=SimpleNamespace(units=lambda: units, state=dict),
         state=SimpleNamespace(me=units[0]),

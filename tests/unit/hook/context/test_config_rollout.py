@@ -11,8 +11,9 @@ import pytest
 import yaml
 
 import errors
-from cluster.model import view
-from cluster.model.view import Service, Unit
+from cluster.model import unit_record
+from cluster.model.unit_record import Unit
+from cluster.model.view import Service
 from etcd.datadir.stamp import Stamp
 from etcd.release import install
 from etcd.server import config as etcd_config
@@ -24,7 +25,7 @@ from hook.context.settings import SettingsError
 from hook.context.unit import Node
 from machine import files, juju_exec
 from support import fake_unit, strict_options
-from support.any_record import replace
+from support.unit_records import change_unit
 
 CONFIG = yaml.safe_load((pathlib.Path(__file__).parents[4] / "config.yaml").read_text())
 DEFAULTS = {key: o["default"] for key, o in CONFIG["options"].items() if "default" in o}
@@ -68,7 +69,7 @@ class Application:
 
     def run(self, made: Node) -> None:
         """Simulate the unit's rolling restart."""
-        made.state.update_me(options=configurator.FINGERPRINT_FILE.read())
+        made.state.update_config(options=configurator.FINGERPRINT_FILE.read())
 
     @contextlib.contextmanager
     def hook(self, unit: str):
@@ -125,7 +126,7 @@ def test_rejected_options_keep_previous_config(application):
             made.settings
         )
     assert application.text("etcd/1") == before
-    assert application.told["etcd/1"].rejected_options is not None
+    assert application.told["etcd/1"].config.rejected_options is not None
 
 
 def test_options_rejected_on_one_unit_are_reverted_on_all_units(application):
@@ -173,8 +174,8 @@ def test_rejection_is_withdrawn_whatever_its_wording(application):
     application.raw["max-txn-ops"] = 500
     wanted = strict_options.parse(application.raw).fingerprint
     unit = application.told["etcd/1"]
-    rejection = view.Failure(wanted, "too much (etcd/9)")
-    application.told["etcd/1"] = replace(unit, rejected_options=rejection)
+    rejection = unit_record.Failure(wanted, "too much (etcd/9)")
+    application.told["etcd/1"] = change_unit(unit, rejected_options=rejection)
     application.all_agree()
     assert application.state[config_rollout.REFUSED_BY] == f"{wanted} etcd/1"
     application.told["etcd/1"] = unit
@@ -328,7 +329,7 @@ def test_failed_check_is_retried(application):
             config_rollout.apply_options(made, options_only=told)
             assert strict_options.describe_problems(made.settings) == "the disk is full"
         assert application.text("etcd/1") == before
-        assert application.told["etcd/1"].rejected_options is None
+        assert application.told["etcd/1"].config.rejected_options is None
     assert application.tried == ["etcd-1"] * 2
     assert application.woken == ["etcd/1"] * 2
     del application.problems["etcd/1"]
@@ -345,7 +346,7 @@ def test_unchecked_port_is_not_published(application):
         config_rollout.apply_options(made, options_only=False)
         assert made.peer_url == "https://198.18.0.1:2380"
         assert strict_options.describe_problems(made.settings) == "the disk is full"
-    assert application.told["etcd/1"].rejected_options is None
+    assert application.told["etcd/1"].config.rejected_options is None
     del application.problems["etcd/1"]
     with application.hook("etcd/1") as made:
         config_rollout.apply_options(made, options_only=True)
@@ -412,10 +413,10 @@ def test_failed_restart_reverts_options(application, monkeypatch, kind, back):
     assert (application.text("etcd/1") == before) is back
     assert restarted == ([5.0] if back else [])
     assert [each.kind for each in repair_log.read()] == (["options"] if back else [])
-    assert (application.told["etcd/1"].rejected_options is not None) is back
+    assert (application.told["etcd/1"].config.rejected_options is not None) is back
     with application.hook("etcd/1") as made:
         config_rollout.retry_rejected(made)  # The check passes, but every restart would fail.
-    assert (application.told["etcd/1"].rejected_options is not None) is back
+    assert (application.told["etcd/1"].config.rejected_options is not None) is back
 
 
 def test_failure_with_agreed_options_blocks_no_unit(application, monkeypatch):
@@ -443,7 +444,7 @@ def test_etcd_failure_does_not_reject_unchanged_options(application, monkeypatch
     )
     with application.hook("etcd/1") as made:
         config_rollout.revert_if_failed(made, 5.0)
-    assert application.told["etcd/1"].rejected_options is None
+    assert application.told["etcd/1"].config.rejected_options is None
 
 
 @pytest.mark.parametrize("amiss", ["unhealthy", "behind", "stale"])
@@ -455,7 +456,7 @@ def test_options_are_agreed_only_when_all_match(application, amiss):
         with application.hook(unit) as made:
             config_rollout.apply_options(made, options_only=False)
             application.run(made)
-            made.state.update_me(stale=amiss == "stale" and unit == "etcd/1")
+            made.state.update_etcd(stale=amiss == "stale" and unit == "etcd/1")
     with application.hook("etcd/0") as made:
         config_rollout.record_outcome(made, healthy=amiss != "unhealthy")
     assert json.loads(application.state[config_rollout.IN_FORCE])["max-txn-ops"] == 128

@@ -159,7 +159,7 @@ def test_etcd_can_still_start_after_adopt_step_is_killed(tmp_path, monkeypatch, 
         fake_unit.executor(made).do(steps.Adopt("two"))
     after = unit(tmp_path, RESTORED)
     driver._load_counters(after)
-    assert after.state.me.last_started == (2 if adopted else 1)
+    assert after.state.me.progress.last_started == (2 if adopted else 1)
 
 
 @pytest.mark.parametrize(("process_age", "delay"), [(1.0, 15.0), (15.0, 30.0), (100.0, 60)])

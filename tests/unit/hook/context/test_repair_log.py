@@ -9,7 +9,7 @@ import pytest
 from cluster.maintenance.model import MaintenanceReport
 from cluster.model import repair
 from cluster.model.repair import Repair
-from cluster.model.view import Unit
+from cluster.model.unit_record import Unit
 from commands.diagnostics import report_sections
 from commands.members import health
 from hook.context import repair_log

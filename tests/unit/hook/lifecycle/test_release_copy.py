@@ -11,7 +11,7 @@ import errors
 from backup.remote import error_map
 from backup.remote.error_map import RemoteError
 from backup.restore import peer_transfer
-from cluster.model.view import ReleaseOffer
+from cluster.model.unit_record import ReleaseOffer
 from etcd.release import staging
 from etcd.server import service
 from hook.lifecycle import release_transfer
@@ -67,7 +67,7 @@ def loan(
     release_transfer.serve_release(lender, staging.active())
     told = schema.decode_unit(
         "etcd/0", {"unit": schema.encode_unit(lender.state.me)}
-    ).release_offer
+    ).rollout.release_offer
     assert told is not None and told.url in network.served
     return told
 

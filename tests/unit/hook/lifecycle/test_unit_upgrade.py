@@ -127,7 +127,7 @@ def test_rollback_needs_readable_data(
     with pytest.raises(errors.DataError) if runs == NEW else contextlib.nullcontext():
         fake_unit.executor(node).do(step)
     assert (staging.active(), stopped[-1]) == (runs, "start")
-    assert bool(node.state.me.upgrade_failure) is (runs == OLD)
+    assert bool(node.state.me.rollout.upgrade_failure) is (runs == OLD)
 
 
 def test_previous_release_is_kept_for_a_day(tmp_path: pathlib.Path, stopped: list[str]) -> None:
@@ -189,7 +189,10 @@ def test_killed_dry_run_is_cleaned_up(
     record = node.peers.upgrade()
     assert record is not None
     upgrade.dry_run_release(node, record)
-    assert node.state.me.upgrade_failure and "0 MiB free" in node.state.me.upgrade_failure.reason
+    assert (
+        node.state.me.rollout.upgrade_failure
+        and "0 MiB free" in node.state.me.rollout.upgrade_failure.reason
+    )
     killed()
     installed_releases.clean_up(
         fake_unit.create(tmp_path, upgraded(upgrade_record.UpgradePhase.FAILED))
@@ -283,7 +286,7 @@ def test_member_change_does_not_fail_release(
     assert record is not None
     with pytest.raises(errors.DataError, match="member list"):
         upgrade.dry_run_release(node, record)
-    assert node.state.me.upgrade_failure is None
+    assert node.state.me.rollout.upgrade_failure is None
 
 
 def test_killed_restore_is_cleaned_up(

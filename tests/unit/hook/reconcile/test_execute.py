@@ -12,7 +12,8 @@ from ops import hookcmds
 import errors
 from cluster.model import generation, steps
 from cluster.model.generation import Generation, InitialMember, SourceDetail
-from cluster.model.view import Member, Service, Unit
+from cluster.model.unit_record import Unit
+from cluster.model.view import Member, Service
 from etcd.client import responses
 from etcd.datadir.stamp import Stamp
 from etcd.server import service
@@ -129,7 +130,7 @@ def test_update_member_is_told_whether_another_unit_still_uses_the_url(moved: bo
         pathlib.Path("/nowhere"), fake_unit.Peers(others=(other,)), online=etcd
     )
     executor, configured = fake_unit.executor(here), []
-    executor._configure = lambda: configured.append(here.state.me.registered_peer_url)
+    executor._configure = lambda: configured.append(here.state.me.etcd.registered_peer_url)
     executor.do(steps.UpdateMember(7, URL))
     assert (etcd.vacated, configured) == ([moved], [URL])
 

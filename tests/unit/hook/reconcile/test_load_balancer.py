@@ -15,7 +15,7 @@ from ops import testing
 
 import charm
 from cluster.analysis import routing
-from cluster.model.view import Disk, Etcd, Member, Unit
+from cluster.model.view import Disk, Etcd, Member
 from etcd.admin import drain
 from hook.context import client_endpoints
 from hook.context.settings import Settings
@@ -27,6 +27,7 @@ from relations import haproxy
 from relations.peer import goal_state, schema
 from support import fake_unit, state_files
 from support.any_record import replace
+from support.unit_records import make_unit
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -38,7 +39,7 @@ MEMBERS = tuple(Member(n + 1, f"etcd-{n}", (), (DIRECT[n],), healthy=True) for n
 
 
 def unit_bag(number: int, **extras: str) -> dict[str, str]:
-    unit = Unit(f"etcd/{number}", client_url=DIRECT[number], token="one", started=True)
+    unit = make_unit(f"etcd/{number}", client_url=DIRECT[number], token="one", started=True)
     return {"unit": schema.encode_unit(unit), "extras": json.dumps(extras)}
 
 

@@ -14,7 +14,8 @@ from backup.remote import selection
 from cluster.analysis import queries
 from cluster.model import generation, steps
 from cluster.model.generation import Generation, InitialMember
-from cluster.model.view import Alarm, Disk, Etcd, Member, RestartLock, Service, Unit, View
+from cluster.model.unit_record import RestartLock
+from cluster.model.view import Alarm, Disk, Etcd, Member, Service, View
 from etcd.client import responses
 from etcd.datadir.root import DataRoot
 from etcd.offline import integrity
@@ -24,6 +25,7 @@ from hook.backups.manager import Backups
 from hook.context import local_state
 from hook.reconcile import observe
 from support import fake_unit
+from support.unit_records import make_unit
 
 INITIAL_MEMBERS = (InitialMember("etcd/0", "https://a:2380"),)
 RECORD = Generation(1, "one", generation.Source.NEW, INITIAL_MEMBERS, confirmed=True)
@@ -35,7 +37,7 @@ def unit(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> fake_unit.U
     monkeypatch.setattr(local_state, "STATE_DIR", tmp_path / "notes")
     monkeypatch.setattr(local_state.TIMERS_FILE, "path", tmp_path / "since.json")
     monkeypatch.setattr(local_state.JOINS_FILE, "path", tmp_path / "joins.json")
-    told = Unit("etcd/0", known_token="one", no_quorum=True)
+    told = make_unit("etcd/0", known_token="one", no_quorum=True)
     return fake_unit.create(tmp_path, fake_unit.Peers(record=RECORD, published=told))
 
 
@@ -52,7 +54,7 @@ def test_view_keeps_state_from_hook_start(unit, monkeypatch):
     answered(monkeypatch, MEMBERS)
     seen = [build_view(unit) for _ in range(2)]
     assert [each.published_no_quorum for each in seen] == [True, True]
-    assert not unit.peers.published.no_quorum, "the other units see this value after the hook ends"
+    assert not unit.peers.published.cluster.no_quorum, "other units see this after the hook ends"
 
 
 @pytest.mark.parametrize(("local_id", "counted"), [(None, 1), (1, 0)])
@@ -61,7 +63,7 @@ def test_join_stops_counting_once_it_has_succeeded(unit, monkeypatch, local_id, 
     seen = Etcd(Service.RUNNING, MEMBERS, local_id=local_id)
     monkeypatch.setattr(observe, "observe_etcd", lambda *_, **__: seen)
     build_view(unit)
-    assert unit.peers.published.joins == counted
+    assert unit.peers.published.progress.joins == counted
 
 
 def test_alarm_raised_after_status_check_marks_member_corrupt(monkeypatch):
@@ -85,10 +87,10 @@ def test_quorum_loss_is_published_after_a_minute(unit, monkeypatch):
     answered(monkeypatch, None)
     unit.local_state.update_timers((queries.no_quorum_timer_key(RECORD),), time.time() - 59)
     build_view(unit)
-    assert not unit.peers.published.no_quorum
+    assert not unit.peers.published.cluster.no_quorum
     unit.local_state.update_timers((queries.no_quorum_timer_key(RECORD),), time.time() - 61)
     build_view(unit)
-    assert unit.peers.published.no_quorum
+    assert unit.peers.published.cluster.no_quorum
 
 
 @pytest.mark.parametrize("ahead", [86400.0, -86400.0])
@@ -99,7 +101,7 @@ def test_clock_jump_does_not_advance_timers(unit, monkeypatch, ahead):
     unit.local_state.update_timers((queries.no_quorum_timer_key(RECORD),), real() - 30)
     monkeypatch.setattr(time, "time", lambda: real() + ahead)
     build_view(unit)
-    assert not unit.peers.published.no_quorum
+    assert not unit.peers.published.cluster.no_quorum
     assert unit.local_state.read_timers()[queries.no_quorum_timer_key(RECORD)] == pytest.approx(
         real() + ahead - 30, abs=5
     )
@@ -144,7 +146,7 @@ def test_retained_data_is_reported_as_available_for_rollback(unit, monkeypatch, 
     monkeypatch.setattr(DataRoot, "inspect_disk", lambda *_, **__: Disk(retained=("one",)))
     build_view(unit)
     back = source is generation.Source.PREVIOUS
-    assert unit.peers.published.prepared == ("one" if back else None)
+    assert unit.peers.published.disk.prepared == ("one" if back else None)
 
 
 @pytest.mark.parametrize(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.model.view import Fault
+from cluster.model.unit_record import Fault
 from etcd.admin import peer_port
 from hook.reconcile import packet_loss
 from support import fake_unit

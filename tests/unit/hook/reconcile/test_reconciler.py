@@ -13,7 +13,8 @@ import errors
 from cluster import loop
 from cluster import plan as planner
 from cluster.model import steps
-from cluster.model.view import Etcd, Failure
+from cluster.model.unit_record import Failure
+from cluster.model.view import Etcd
 from cluster.plan import Plan
 from etcd.datadir.stamp import Stamp
 from etcd.server.first_start import StartError
@@ -84,7 +85,7 @@ def test_failed_first_start_blocks_and_can_be_repeated(hook, error):
     plan = hook.run(Plan((steps.Bootstrap(record(0)),), planner.State.BOOTSTRAPPING, ""), fail)
     assert plan.state is planner.State.DOWN
     assert "read-only" in plan.message
-    assert hook.node.peers.published.last_started == 0
+    assert hook.node.peers.published.progress.last_started == 0
     assert hook.scheduled[-1] == planner.SLOW
 
 
@@ -108,9 +109,9 @@ def test_failed_bootstrap_step_is_published(hook, message):
 
     plan = Plan((steps.Adopt(TOKEN),), planner.State.HEALTHY, "")
     assert (message or "DataError") in hook.run(plan, fail).message
-    assert hook.node.peers.published.failure == Failure(TOKEN, message)
+    assert hook.node.peers.published.progress.failure == Failure(TOKEN, message)
     assert (
-        hook.node.peers.published.last_started
+        hook.node.peers.published.progress.last_started
         == hook.node.local_state.read_counters()["begun"]
         == 0
     )

@@ -10,7 +10,7 @@ import pytest
 from backup.standby import documents
 from cluster.model.generation import Generation, Source
 from cluster.model.role_record import RoleRecord
-from cluster.model.view import Ahead, Unit
+from cluster.model.unit_record import Ahead, Unit
 from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import STAMP_FILE, Stamp
 from hook.context.unit import HookState
@@ -36,7 +36,7 @@ def report(root, begun):
         local_state=types.SimpleNamespace(read_counters=lambda: {"begun": begun}),
     )
     served_data.update_report(node)
-    return schema.decode_unit("etcd/0", {"unit": schema.encode_unit(node.state.me)}).ahead
+    return schema.decode_unit("etcd/0", {"unit": schema.encode_unit(node.state.me)}).cluster.ahead
 
 
 def test_stamp_of_1_0_counts_on_the_machine_that_started_it(root):

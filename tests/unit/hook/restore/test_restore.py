@@ -27,7 +27,8 @@ from cluster.model.generation import (
     RemoteBackup,
     SourceDetail,
 )
-from cluster.model.view import Disk, DiskFacts, Failure, Unit
+from cluster.model.unit_record import DiskFacts, Failure, Unit
+from cluster.model.view import Disk
 from commands.backups import snapshot as snapshot_command
 from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import Stamp
@@ -39,6 +40,7 @@ from hook.restore import local_file, prepare, propose, space_checks
 from machine import files
 from support import fake_unit
 from support.any_record import replace
+from support.unit_records import change_unit, make_unit
 
 if TYPE_CHECKING:
     pass
@@ -62,7 +64,7 @@ def unit(
     peers = fake_unit.Peers(
         record=record,
         published=Unit("etcd/0", peer_url=URL),
-        others=(Unit("etcd/1", peer_url=URL, facts=facts),),
+        others=(make_unit("etcd/1", peer_url=URL, facts=facts),),
     )
     online = None if live is None else types.SimpleNamespace(revision=lambda: live)
     root = types.SimpleNamespace(
@@ -316,12 +318,12 @@ def test_prepare_without_remote_raises_expected_error_type(tmp_path):
 
 
 def test_restore_replaces_unusable_attached_data(tmp_path):
-    told = Unit("etcd/0", peer_url=URL, token="old")
+    told = make_unit("etcd/0", peer_url=URL, token="old")
     peers = fake_unit.Peers(published=told)
     node, detail = fake_unit.create(tmp_path, peers), SourceDetail(revision=5)
     with pytest.raises(errors.DataError, match="attached disks"):
         propose.build_proposal(node, detail)
-    peers.published = replace(told, failure=Failure("x", "the log is damaged"))
+    peers.published = change_unit(told, failure=Failure("x", "the log is damaged"))
     assert propose.build_proposal(node, detail).number == 1
 
 

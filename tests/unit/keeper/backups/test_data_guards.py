@@ -18,7 +18,7 @@ from backup.remote import error_map
 from backup.remote.error_map import RemoteError
 from backup.verify import InconclusiveError, Verification, VerificationError
 from cluster.model.mode import Mode, Operation
-from cluster.model.view import Fault
+from cluster.model.unit_record import Fault
 from etcd.changelog import auth
 from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import Stamp

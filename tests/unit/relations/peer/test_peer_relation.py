@@ -19,7 +19,8 @@ from cluster import leadership
 from cluster.model import generation, rotation_record
 from cluster.model.generation import Generation, InitialMember
 from cluster.model.rotation_record import RotationStage
-from cluster.model.view import (
+from cluster.model.unit_record import (
+    REPORTS,
     Ahead,
     Boot,
     DiskFacts,
@@ -37,6 +38,7 @@ from relations.peer.goal_state import DanglingError
 from relations.peer.relation import Peers
 from relations.peer.schema import PeerError
 from support.any_record import replace
+from support.unit_records import make_unit
 from tls.ca import ClusterCAs
 
 RECORD = Generation(
@@ -90,15 +92,21 @@ STRATEGIES_BY_FIELD = {
     ),
     "name": st.just("etcd/0"),
 }
-# Built from all fields of `Unit`, so that a new field which is not stored fails the round trip.
-UNITS = st.fixed_dictionaries(
-    {
-        name: STRATEGIES_BY_FIELD[name]
-        if name in STRATEGIES_BY_FIELD
-        else STRATEGIES_BY_TYPE[kind]
-        for name, kind in typing.get_type_hints(Unit).items()
-    }
-).map(lambda fields: Unit(**{**fields, "name": "etcd/0", "alive": True}))
+
+
+def any_record(kind):
+    """Draw every field, so that a new field which is not stored fails the round trip."""
+
+    def choose(name, hint):
+        if name in REPORTS:
+            return any_record(hint)
+        return STRATEGIES_BY_FIELD.get(name, STRATEGIES_BY_TYPE.get(hint))
+
+    fields = typing.get_type_hints(kind)
+    return st.builds(kind, **{n: choose(n, hint) for n, hint in fields.items() if n != "alive"})
+
+
+UNITS = any_record(Unit)
 JSON = st.recursive(
     st.none() | st.booleans() | st.integers() | st.floats(allow_nan=False) | st.text(max_size=5),
     lambda inner: (
@@ -127,7 +135,7 @@ def test_peers_come_from_goal_state_if_relation_is_missing(juju):
         assert peers.generation() is None
         assert [unit.name for unit in peers.units()] == ["etcd/0", "etcd/1"]
         assert peers.planned() == 2
-        assert not peers.publish(Unit("etcd/0", token="t"))
+        assert not peers.publish(make_unit("etcd/0", token="t"))
         assert not peers.set_generation(RECORD)
         assert peers.ensure_authorities() is None
         assert peers.extras("etcd/0") == {}
@@ -170,7 +178,7 @@ def test_any_unit_databag_parses_or_raises(value, raw):
 
 def test_publish_is_idempotent(juju):
     relation = peer()
-    unit = Unit("etcd/0", peer_url="https://a:2380", member_id=2**64 - 1, started=True)
+    unit = make_unit("etcd/0", peer_url="https://a:2380", member_id=2**64 - 1, started=True)
     with juju.hook(state(relation)) as charm:
         peers = Peers(charm)
         assert peers.publish(unit)
@@ -199,7 +207,7 @@ def test_goal_state_decides_which_units_exist(juju):
             "etcd/2",
         }
         assert units["etcd/1"] == Unit("etcd/1")
-        assert units["etcd/2"].token == "t"
+        assert units["etcd/2"].disk.token == "t"
         assert peers.planned() == 3
         assert not peers.dying
         juju.goals = {"etcd/0": "active"}
@@ -274,7 +282,7 @@ def test_databags_of_unjoined_units_are_read_unless_dying(juju):
     bag = {"unit": json.dumps({"token": "t"})}
     juju.unjoined = {"etcd/1": bag, "etcd/3": bag}
     with juju.hook(state(peer())) as charm:
-        tokens = {unit.name: unit.token for unit in Peers(charm).units()}
+        tokens = {unit.name: unit.disk.token for unit in Peers(charm).units()}
     assert tokens == {"etcd/0": None, "etcd/1": "t", "etcd/2": None, "etcd/3": None}
 
 

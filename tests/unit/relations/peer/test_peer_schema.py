@@ -15,7 +15,7 @@ from cluster.model.generation import (
     Takeover,
     TakeoverPhase,
 )
-from cluster.model.view import RestartLock
+from cluster.model.unit_record import RestartLock
 from machine.untrusted import InputError
 from relations.peer import schema
 from relations.peer.schema import PeerError
