@@ -5,6 +5,7 @@ import collections
 import contextlib
 import copy
 import dataclasses
+import functools
 import gc
 import hashlib
 import importlib
@@ -14,6 +15,7 @@ import sys
 import threading
 import types
 from collections.abc import Callable, Generator, Iterable, Iterator
+from unittest import mock
 
 MODULES = (
     *("backup.catalog.write_access", "backup.continuity.assessment", "backup.continuity.expiry"),
@@ -172,8 +174,9 @@ def watch(mutants: Iterable[Mutant]) -> Generator[set[Mutant]]:
         if has_effects or threading.current_thread() is not threading.main_thread():
             affected.update(others)
         else:
-            result = _call(code, frame)
-            affected.update(each for each in others if _call(each.code, frame) != result)
+            with _leaving_no_cached_values():
+                result = _call(code, frame)
+                affected.update(each for each in others if _call(each.code, frame) != result)
         others[:] = [each for each in others if each not in affected]
 
     start = sys.monitoring.events.PY_START
@@ -187,6 +190,26 @@ def watch(mutants: Iterable[Mutant]) -> Generator[set[Mutant]]:
         for code in codes.values():
             sys.monitoring.set_local_events(_TOOL, code, 0)
         sys.monitoring.free_tool_id(_TOOL)
+
+
+@contextlib.contextmanager
+def _leaving_no_cached_values() -> Generator[None]:
+    """Empty each `cached_property` that the block fills.
+
+    Calls inside `watch`'s trial are not monitored. If the real call then found the value cached,
+    the mutants of the functions that compute it would never be tried.
+    """
+    filled: list[tuple[object, str]] = []
+    compute = functools.cached_property.__get__
+
+    def record(self: functools.cached_property, instance: object, owner: type) -> object:
+        filled.append((instance, self.attrname))
+        return compute(self, instance, owner)
+
+    with mock.patch.object(functools.cached_property, "__get__", record):
+        yield
+    for instance, name in filled:
+        vars(instance).pop(name, None)
 
 
 def _call(code: types.CodeType, frame: types.FrameType) -> object:
