@@ -7,13 +7,9 @@ import json
 import pytest
 import yaml
 
-from backup.catalog.signing import Keys
 from hook.standby.export import Export
+from unit.hook.sample_export import EXPORT
 
-EXPORT = Export(
-    "prod/etcd", 10.0, Keys().rotated(1.0), {"client-key": "PRIVATE"}, "", "", {"web": "PASSWORD"},
-    0.0, {}, "operator",
-)  # fmt: skip
 TEXT = EXPORT.to_text()
 SHOWN = {"secret-id": {"content": {"export": TEXT}}}
 

@@ -85,3 +85,8 @@ def test_promise_has_no_time_if_the_backup_is_dated_in_the_future():
 
 def test_nothing_looks_rewritten_in_an_empty_archive():
     assert promise.select_rewritten(assessed(listed(base(10))), ()) == []
+
+
+def test_cluster_that_the_owner_file_does_not_name_yet_has_just_been_replaced():
+    listing = listed(base(5000), EARLIER, owner=replace(OURS, retention=OPTIONS), listed_at=END)
+    assert not expiry.find_backups(assessed(listing, claimant=PRUNING), END)

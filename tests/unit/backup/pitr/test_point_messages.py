@@ -156,3 +156,9 @@ def test_archive_keeps_the_backup_before_it_although_a_later_one_has_the_history
 def test_archive_without_an_earlier_backup_keeps_its_first_backup():
     found = points([base(28), base(15)], segment(11, 20), segment(21, 30))
     assert pruning.plan(found, lambda _: 0.0).bases == {base(15).id}
+
+
+def test_time_in_a_quiet_period_ignores_a_later_history():
+    held, other = segment(11, 20), replace(segment(11, 30, 100, 110), digest="1" * 32)
+    found = points([base(10)], held, segment(21, 20, 20, 80), other)
+    assert choice.choose(found, choice.Revision(20, at=50.0)).segments == (held,)

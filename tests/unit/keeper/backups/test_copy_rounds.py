@@ -9,7 +9,7 @@ from keeper.backups import copy_policy
 from keeper.backups.copy_policy import LIST_INTERVAL, CopyJob, Rounds
 from support import keeper_config
 from support.any_record import replace
-from unit.backup.pitr.sample_archive import CLUSTER, base
+from unit.backup.pitr.sample_archive import CLUSTER, base, segment
 from unit.backup.sample_folders import OTHER, assessed, listed, remember, theirs
 
 NOW = 10.0**6
@@ -124,3 +124,9 @@ def test_expired_backup_is_copied_only_if_the_archive_needs_it(needed):
 def test_backup_is_not_copied_if_newer_copies_would_expire_it_at_once():
     job = build_job(listed(OLD), retention="last=1", interval=60.0)
     assert list_lacking(job, NEW) == []
+
+
+def test_segment_of_unknown_size_is_copied():
+    unsized = replace(segment(21, 30), size=-1)
+    archives = copy_policy.Archives((unsized,), ())
+    assert copy_policy.diff_archives(assessed(listed(NEW)), archives, NOW)[1] == [unsized]

@@ -9,10 +9,8 @@ import pytest
 
 from backup import archiver_status, create, keeper_files, verify, worker
 from backup.catalog import pins
-from backup.catalog.owner import FolderOwner
 from backup.catalog.repository import Catalog
 from backup.catalog.signing import Keys
-from backup.keeper_status import CopyStatus
 from backup.pitr.pruning import Pruning
 from backup.remote import error_map
 from backup.remote.error_map import RemoteError
@@ -24,56 +22,14 @@ from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import Stamp
 from etcd.faults import fault_reports
 from keeper import host
-from keeper.archiver.outbox import Outbox
 from keeper.backups import copy_policy, verifier
 from keeper.backups.copy_policy import Rounds
-from keeper.backups.replicator import Replicator
-from support import keeper_config, memory_store, state_files
+from support import keeper_config, memory_store
 from support.any_record import replace
-from support.scheduled_unit import INTERVAL, KEYS, Owner, build_copy_job
+from support.scheduled_unit import INTERVAL, KEYS, build_copy_job
 from support.stored_segments import Line
+from unit.keeper.backups.archiving_unit import Archiving
 from unit.keeper.backups.replicated_remotes import Copied
-
-
-class Archiving(Owner):
-    """An owner with an archive. Its background work is only recorded.
-
-    Attributes:
-        archivers: how many archivers are running.
-        uploads: how often leftover segments were offered for upload.
-        jobs: the inputs that the copying got.
-    """
-
-    def __init__(self, folder, monkeypatch) -> None:
-        super().__init__(folder, monkeypatch)
-        self.archivers = self.uploads = 0
-        self.jobs = []
-        self.etcd.close = self.etcd.disconnect
-        self.member.start_archiver = self._start_archiver
-        state_files.redirect(monkeypatch, folder, fault_reports.DATA)
-        monkeypatch.setattr(auth, "read_current", lambda _: auth.AuthState(0, False))
-        monkeypatch.setattr(Outbox, "upload", lambda *_: self._count("uploads", 1))
-        monkeypatch.setattr(Replicator, "poll", self._copy)
-        self.configure(archive_interval=10.0, verify_every=0)
-
-    def _count(self, name: str, change: int) -> None:
-        setattr(self, name, getattr(self, name) + change)
-
-    def _start_archiver(self, *_):
-        self.archivers += 1
-        return types.SimpleNamespace(
-            is_replaced=False, has_exited=False, stop=lambda: self._count("archivers", -1)
-        )
-
-    def _copy(self, job, _) -> CopyStatus:
-        self.jobs.append(job)
-        return CopyStatus()
-
-    def lose_folder(self) -> None:
-        """Give the folder to another application."""
-        self.store.objects.clear()
-        memory_store.add(self.store, 0, 5, Keys().rotated(2.0), cluster_id=8, token="other")
-        memory_store.folder(self.store).write_owner(FolderOwner("other", "m", "u", "8", "other"))
 
 
 @pytest.fixture
