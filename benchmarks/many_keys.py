@@ -311,6 +311,12 @@ BENCHMARKS = (
         partial=True,
     ),
     Benchmark(
+        "restore-keys",
+        "only the restores of many-keys",
+        functools.partial(measure, KEYS, _measure_restores),
+        partial=True,
+    ),
+    Benchmark(
         "verified-backup",
         "only the backups and verifications of many-keys, on 50,000 keys",
         functools.partial(measure, KEYS[:1], _measure_backups),

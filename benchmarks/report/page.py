@@ -23,7 +23,8 @@ _CLIENTS = ("clients-small", "clients-medium", "busy-hour", "defrag", "idle-keep
 PUBLISHED = (
     *_CLIENTS,
     *("many-keys", "usage-undelete", "backup-restore", "verified-backup", "verify"),
-    *("keeper-memory", "remote-traffic", "restore", "restore-s3", "hook-cost", "first-demo"),
+    *("keeper-memory", "remote-traffic", "restore", "restore-keys", "restore-s3", "hook-cost"),
+    *("first-demo", "questions"),
 )
 """The benchmarks that help to choose or size a cluster. The others only print their figures."""
 _SIZING = (50_000, 500_000, 2_000_000)  # numbers of keys
