@@ -116,7 +116,7 @@ def test_damaged_snapshot_replaces_none(unit, monkeypatch):
 
     monkeypatch.setattr(snapshot, "check_pages", check_pages)
     assert unit.fill(COUNT) == unit.poll()
-    assert unit.error == "damaged" and not unit.task.status.stuck
+    assert unit.error == "damaged" and not unit.task.status.local_stuck
 
 
 @pytest.mark.parametrize("script", ["exit 0", "head -c 100", '{real} "$@" | tr a b'])
@@ -204,9 +204,9 @@ def test_snapshot_waits_for_another_snapshot(unit, monkeypatch):
 def test_snapshot_does_not_use_the_reserve(unit):
     unit.room = room.margin(0) + 1000
     assert unit.fill(2) == unit.poll()
-    assert "MiB free" in unit.error and unit.task.status.stuck
+    assert "MiB free" in unit.error and unit.task.status.local_stuck
     unit.configure(local_snapshot_interval=0.0)
-    assert unit.poll() and not unit.task.status.stuck
+    assert unit.poll() and not unit.task.status.local_stuck
 
 
 def test_snapshots_give_way_as_the_disk_fills(unit, monkeypatch):
