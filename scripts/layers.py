@@ -21,8 +21,9 @@ LAYERS = {
     "hook": "run, failures, process > advisories, maintenance, migration > reconcile, unit_status"
     " > standby > access > restore > backups > certificates, lifecycle > context",
     "keeper": "service > exporter > metrics > *",
-    "backup": "admin, standby > continuity, create > comparison, source > worker"
-    " > verify > restore, secondary > local, pitr, keeper_files, keeper_status, archiver_status"
+    "backup": "admin, standby > host > continuity, create > comparison, source > worker"
+    " > verify > restore, secondary, stores"
+    " > local, pitr, keeper_files, keeper_status, archiver_status > snapshot_files"
     " > catalog > remote, schedule",
     "etcd": "admin, release, usage > faults, offline > server > changelog, datadir"
     " > client, storage > proto, protowire",

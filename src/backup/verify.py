@@ -21,8 +21,9 @@ import progress
 from backup.catalog.manifest import Manifest
 from backup.remote import error_map
 from backup.remote.error_map import RemoteError
+from backup.restore import client_keys
+from backup.snapshot_files import SnapshotFiles
 from cluster.model import versions
-from etcd.changelog import kv_hash
 from etcd.client import responses
 from etcd.client.api import Client
 from etcd.offline import snapshot
@@ -32,7 +33,7 @@ from machine import files, processes
 
 if TYPE_CHECKING:
     import pathlib
-    from collections.abc import Callable, Generator
+    from collections.abc import Callable, Collection, Generator
 
     from backup.restore.fetch import Fetched
 
@@ -149,12 +150,38 @@ def dispute_error(manifest: Manifest) -> InconclusiveError:
     )
 
 
+class SnapshotTools(SnapshotFiles):
+    """The port for snapshots, with the checks that a command makes before it relies on one."""
+
+    def has_client_key(
+        self, path: pathlib.Path, revision: int, deleted: Collection[bytes] = ()
+    ) -> bool:
+        """Return the result of `client_keys.in_file`."""
+        return client_keys.in_file(path, revision, deleted)
+
+    def verify(
+        self,
+        path: pathlib.Path,
+        directory: pathlib.Path,
+        manifest: Manifest,
+        limits: VerificationLimits | None = None,
+        *,
+        trailer_checked: bool = False,
+    ) -> Verification:
+        """Restore a snapshot into a temporary etcd. See `verify_snapshot`."""
+        return verify_snapshot(path, directory, manifest, limits, trailer_checked=trailer_checked)
+
+
+TOOLS = SnapshotTools()
+
+
 def verify_backup(
     download: Callable[[], Fetched],
     directory: pathlib.Path,
     manifest: Manifest,
     cluster: Callable[[int, int], responses.HashKV | None],
     limits: VerificationLimits | None = None,
+    snapshots: SnapshotTools = TOOLS,
 ) -> Verification:
     """Download a backup and verify it. See `verify_snapshot` for the arguments and errors.
 
@@ -168,17 +195,17 @@ def verify_backup(
         live = None if manifest.agreed_hash else pool.submit(ask)
         fetched = _download_twice(download)
         path, checked = fetched.path, fetched.trailer_checked
-        found = verify_snapshot(path, directory, manifest, limits, trailer_checked=checked)
+        found = snapshots.verify(path, directory, manifest, limits, trailer_checked=checked)
         if live is None:
             return found
         try:
             with progress.phase("Comparing the backup with the members"):
-                return compare_hash(path, found, live.result())
+                return compare_hash(path, found, live.result(), snapshots)
         except VerificationError:
             if not source:
                 raise
     # The backup differs from another member. Only a majority can show which of them is right.
-    found = compare_hash(path, found, cluster(manifest.revision, 0))
+    found = compare_hash(path, found, cluster(manifest.revision, 0), snapshots)
     return structs.replace(found, matched=bool(found.matched))
 
 
@@ -250,7 +277,10 @@ def is_damage(error: Exception) -> bool:
 
 
 def compare_hash(
-    path: pathlib.Path, found: Verification, live: responses.HashKV | None
+    path: pathlib.Path,
+    found: Verification,
+    live: responses.HashKV | None,
+    snapshots: SnapshotFiles = TOOLS,
 ) -> Verification:
     """Return a snapshot's verification, as `matched` if it can be compared with the hash `live`.
 
@@ -260,7 +290,7 @@ def compare_hash(
     if live is None or max(live.compact_revision, 1) < found.compacted:
         return found
     # If the cluster has compacted since, hash the backup again without that history.
-    if live.hash != found.hash and not kv_hash.matches_hash(
+    if live.hash != found.hash and not snapshots.matches_hash(
         path, found.revision, live.compact_revision, live.hash
     ):
         raise VerificationError(

@@ -1,7 +1,6 @@
-"""What the keeper's backup tasks are given to work with: a store, an etcd and a clock.
+"""The ports of the keeper's backup tasks: those of `backup.host`, more of etcd, and a clock.
 
-These classes only do I/O. The tasks reach the remotes, etcd and their child processes through them
-alone, so `tests/simulation/backups` runs the same tasks in a simulated world.
+The tasks reach the remotes, etcd and their child processes through these classes alone.
 """
 
 from __future__ import annotations
@@ -12,12 +11,10 @@ import pathlib
 import time
 from typing import TYPE_CHECKING, Protocol
 
-import msgspec
-
 import errors
 import progress
 from backup import create, keeper_files, schedule, source, worker
-from backup.remote.daemon import Uploader
+from backup.host import BackupHost, MemberAccess
 from cluster.model.mode import RESTORES
 from cluster.model.unit_record import Fault
 from etcd.changelog import watch_stream
@@ -35,7 +32,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Generator
 
     from backup.catalog.manifest import Manifest
-    from backup.keeper_files import Config, Connection, Storage, Workspace
+    from backup.keeper_files import Config, Connection, Workspace
     from backup.pitr.recovery_points import RebuildPlan
     from backup.remote import rclone
     from backup.verify import Verification
@@ -70,23 +67,7 @@ class Clock(Protocol):
         """Wait."""
 
 
-class StoreAccess:
-    """The remotes. Opening one raises `RemoteError` if its settings cannot be read."""
-
-    def primary(self, storage: Storage) -> rclone.Remote:
-        """Return the root of the primary remote."""
-        return storage.root()
-
-    def secondary(self, storage: Storage) -> rclone.Remote | None:
-        """Return the root of the secondary remote, or None if there is none."""
-        return storage.copy_root()
-
-    def uploader(self, folder: rclone.Remote) -> Uploader:
-        """Return a fast way to upload many small files to a folder."""
-        return Uploader(folder)
-
-
-class EtcdAccess:
+class EtcdAccess(MemberAccess):
     """The cluster, this unit's member, and the work that needs etcd's files or programs."""
 
     def __init__(self, lock: pathlib.Path = create.LOCK) -> None:
@@ -232,10 +213,9 @@ class EtcdAccess:
         return SegmentWriter(path, cluster_id, after)
 
 
-class KeeperHost(msgspec.Struct, frozen=True):
-    """A store, an etcd and a clock."""
+class KeeperHost(BackupHost, frozen=True):
+    """The ports of the keeper."""
 
-    store: StoreAccess = StoreAccess()
     etcd: EtcdAccess = EtcdAccess()
     clock: Clock = time
 

@@ -7,7 +7,7 @@ import functools
 import logging
 import math
 import pathlib
-from collections.abc import Callable, Generator, Iterable
+from collections.abc import Callable, Collection, Generator, Iterable
 
 from msgspec import structs
 
@@ -154,6 +154,7 @@ class Chooser:
             target.found.timelines.get(plan.base.cluster_id, []),
             self._segments,
             functools.partial(self._fetch_base, target),
+            self._backups.host.snapshots,
         )
 
     def is_empty(self, target: RestoreTarget) -> bool:
@@ -163,10 +164,15 @@ class Chooser:
         """
         if self._other_unit(target):
             return target.plan.revision <= 1
+
+        def in_base(deleted: Collection[bytes] = ()) -> bool:
+            path = self._fetch_base(target)
+            return self._backups.host.snapshots.has_client_key(path, target.plan.revision, deleted)
+
         if target.found.listing.local:  # Reading it costs little, and shows any damage.
-            return not client_keys.in_file(self._fetch_base(target), target.plan.revision)
+            return not in_base()
         paths = [self._segments / each.file for each in target.plan.segments]
-        return not client_keys.in_plan(target.plan, paths, lambda: self._fetch_base(target))
+        return not client_keys.in_plan(target.plan, paths, in_base)
 
     def build(self, target: RestoreTarget) -> pathlib.Path:
         """Return a snapshot with a target's data."""
@@ -265,18 +271,19 @@ class Chooser:
 
     def _fetch(self, target: RestoreTarget, plan: RebuildPlan, into: pathlib.Path) -> pathlib.Path:
         backups = self._backups
+        snapshots = backups.host.snapshots
         listing = target.found.listing
         if location := listing.local.get(plan.base.id):
-            return fetch.fetch(
-                fetch.local_source_of(location, plan.base, plan.revision), into
-            ).path
+            local = fetch.local_source_of(location, plan.base, plan.revision)
+            return fetch.fetch(local, into, snapshots=snapshots).path
         folder = operations.resolve_folder(backups.folder, self._cluster_name)
         source = fetch.source_of(folder, plan.base)
         if plan.revision != plan.base.revision:
             digest = archive.chain_digest(plan.segments)
             source = source.to_point_in_time(revision=plan.revision, segments=digest)
         remote, other = backups.remotes_for(listing, plan.base.id)
-        return fetch.fetch(source, into, remote, None, other, backups.keys, plan.segments).path
+        keys = backups.keys
+        return fetch.fetch(source, into, remote, None, other, keys, plan.segments, snapshots).path
 
 
 @contextlib.contextmanager

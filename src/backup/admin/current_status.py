@@ -24,6 +24,7 @@ from backup.keeper_status import Status
 from backup.pitr.archive import Archive, Segment
 from backup.remote.error_map import RemoteError
 from backup.remote.rclone import Remote
+from backup.stores import STORES, StoreAccess
 from etcd.changelog import segment
 
 TIMEOUT = 8.0
@@ -54,6 +55,7 @@ def read(
     cluster_id: int,
     readings: Iterable[Reading] = (),
     uploaded: int = 0,
+    store: StoreAccess = STORES,
 ) -> CurrentStatus:
     """Check the keeper's remote, within the time limits.
 
@@ -66,7 +68,8 @@ def read(
 
     def collect() -> None:
         try:
-            for each in _check(config, status, cluster_id, tuple(readings), uploaded):
+            remote = store.primary(config.storage)
+            for each in _check(config, remote, status, cluster_id, tuple(readings), uploaded):
                 results.append(each)  # noqa: PERF402 - the caller may stop waiting at any time
         except (RemoteError, OSError) as error:
             last = results[-1] if results else CurrentStatus(status)
@@ -93,10 +96,14 @@ def assess_folder(config: Config, remote: Remote, cluster_id: int = 0) -> Assess
 
 
 def _check(
-    config: Config, status: Status, cluster_id: int, readings: tuple[Reading, ...], uploaded: int
+    config: Config,
+    remote: Remote,
+    status: Status,
+    cluster_id: int,
+    readings: tuple[Reading, ...],
+    uploaded: int,
 ) -> Iterator[CurrentStatus]:
     """Yield the result for the backups, and then one with the archive, which takes longer."""
-    remote = config.storage.root()
     found = assess_folder(config, remote, cluster_id)
     is_current = status.generation == config.lineage.generation
     if is_current and status.folder.mismatch == reverted.CAUSE and not found.denial:

@@ -24,6 +24,7 @@ from backup.catalog.write_access import Claimant
 from backup.continuity import expiry, forks, missing, reverted
 from backup.continuity.assessment import Assessment, Stored, assess
 from backup.continuity.missing import FolderMemory, Remembered
+from backup.host import REAL, BackupHost
 from backup.local.catalog import LocalCatalog
 from backup.local.store import ID_PREFIX, LocalSnapshot
 from backup.pitr import archive, choice
@@ -64,6 +65,7 @@ class Operations(msgspec.Struct, frozen=True):
         copy: the root of the secondary remote, or None.
         local: the local snapshots.
         unavailable_reason: why `remote` is None.
+        host: the ports for work on a member or on a snapshot.
     """
 
     remote: rclone.Remote | None
@@ -78,6 +80,7 @@ class Operations(msgspec.Struct, frozen=True):
     local: LocalCatalog = msgspec.field(default_factory=LocalCatalog)
     unavailable_reason: str = keeper_files.NO_REMOTE
     archives: bool = False
+    host: BackupHost = REAL
 
     @property
     def is_local_only(self) -> bool:
@@ -189,7 +192,7 @@ class Operations(msgspec.Struct, frozen=True):
                 keeper.scheduler.role in ("holder", "candidate")
                 and not keeper.verification.inconclusive_error
             )
-            taken = create.create_backup(
+            taken = self.host.etcd.back_up_now(
                 client,
                 self.cluster,
                 catalog,
@@ -198,7 +201,6 @@ class Operations(msgspec.Struct, frozen=True):
                 say=say,
                 compact=self.compact,
                 comparison_delay=_COMPARISON_DELAY if verifies and not compare_now else 0.0,
-                on_demand=True,
             )
         if self.claimant.application:
             self._memory.remember(structs.replace(listing.with_backup(taken), has_owner_file=True))
@@ -398,8 +400,13 @@ class Operations(msgspec.Struct, frozen=True):
             self.cluster.majority_hash, manifest.cluster_id, unlimited=manifest.awaits_comparison
         )
         with create.work_directory(self.workdir) as folder:
-            download = functools.partial(fetch.fetch, source, folder / "fetched", remote)
-            return verify.verify_backup(download, folder / "proof", manifest, cluster_hash)
+            snapshots = self.host.snapshots
+            download = functools.partial(
+                fetch.fetch, source, folder / "fetched", remote, snapshots=snapshots
+            )
+            return verify.verify_backup(
+                download, folder / "proof", manifest, cluster_hash, snapshots=snapshots
+            )
 
     def delete(self, wanted: str) -> tuple[Manifest, str, str]:
         """Delete a backup and its copy.

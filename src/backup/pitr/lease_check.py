@@ -11,6 +11,7 @@ from backup.pitr import rebuild, segment_list
 from backup.pitr.archive import Archive, Segment
 from backup.pitr.recovery_points import RebuildPlan
 from backup.remote.error_map import RemoteError
+from backup.snapshot_files import SNAPSHOTS, SnapshotFiles
 from etcd.changelog import leases, segment
 from etcd.changelog.leases import ArchivedLeases, LeasedKeys
 from etcd.storage import bbolt
@@ -38,6 +39,7 @@ def check_plan(
     listed: Sequence[Segment],
     folder: pathlib.Path,
     fetch_base: Callable[[], pathlib.Path],
+    snapshots: SnapshotFiles = SNAPSHOTS,
 ) -> LeaseCheck:
     """Count the keys that would get a guessed TTL. If that fails, the warning says so.
 
@@ -47,6 +49,7 @@ def check_plan(
         listed: the segments from which the plan was made.
         folder: a private directory for the segments. The caller deletes it.
         fetch_base: downloads the plan's backup. It is called only if the segments are not enough.
+        snapshots: reads that backup.
     """
     if plan.revision == plan.base.revision:
         return LeaseCheck()
@@ -55,8 +58,7 @@ def check_plan(
         if source and plan.segments:
             paths = rebuild.download(source, plan.segments, folder)
             return LeaseCheck(check_replay(plan, paths, fetch_base), chain)
-        with bbolt.File(fetch_base()) as file:
-            keys = LeasedKeys.read(file, plan.revision).without(leases.read_ttls(file))
+        keys = snapshots.read_keys_without_ttl(fetch_base(), plan.revision)
         if source is None:
             return LeaseCheck(ArchivedLeases().describe_guesses(keys))
         archived, used = rebuild.read_leases(source, listed, keys, folder)

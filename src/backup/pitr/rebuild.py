@@ -17,8 +17,9 @@ from backup.pitr.archive import DamagedError
 from backup.pitr.recovery_points import RebuildPlan
 from backup.remote import error_map
 from backup.remote.error_map import RemoteError
+from backup.snapshot_files import SNAPSHOTS, SnapshotFiles
 from cluster.model.generation import PointInTime
-from etcd.changelog import auth, kv_hash, replay, segment
+from etcd.changelog import segment
 from etcd.changelog.leases import ArchivedLeases, LeasedKeys
 from etcd.client import responses
 from machine import files
@@ -34,6 +35,7 @@ def rebuild(
     source: archive.Archive,
     keys: Keys | None = None,
     listed: tuple[archive.Segment, ...] = (),
+    snapshots: SnapshotFiles = SNAPSHOTS,
 ) -> str:
     """Truncate a backup to a revision, or roll it forward to that revision, in place.
 
@@ -44,6 +46,7 @@ def rebuild(
         source: the archive, opened without keys so that it lists every segment.
         keys: the signing keys that were used to select the segments.
         listed: the segments to replay, if the caller knows them. That saves a listing.
+        snapshots: changes the file.
 
     Returns:
         A warning about the keys whose TTL was guessed, or "".
@@ -63,14 +66,14 @@ def rebuild(
     try:
         if revision < base.revision:
             with progress.phase("Removing later revisions"):
-                warning = replay.truncate(path, revision, leases=find_leases)
+                warning = snapshots.truncate(path, revision, find_leases)
         elif revision > base.revision:
             every = listed or source.list_segments(base.cluster_id)
             found = _planned_segments(every, keys, base.revision, revision, point.segments, chosen)
             plan = RebuildPlan(revision, base, found)
-            warning = roll_forward(path, plan, download(source, found, downloads))
+            warning = roll_forward(path, plan, download(source, found, downloads), snapshots)
         if auth_history.AUTHENTICATION in point.extra_state:
-            _enable_auth(path)
+            _enable_auth(path, snapshots)
     except errors.ArchiveError as error:
         raise RemoteError(error_map.Kind.CORRUPT, str(error)) from error
     finally:
@@ -89,7 +92,12 @@ def download(
         return source.download(segments, folder)
 
 
-def roll_forward(path: pathlib.Path, plan: RebuildPlan, paths: list[pathlib.Path]) -> str:
+def roll_forward(
+    path: pathlib.Path,
+    plan: RebuildPlan,
+    paths: list[pathlib.Path],
+    snapshots: SnapshotFiles = SNAPSHOTS,
+) -> str:
     """Replay a plan's segments, whose checked files are in `paths`, onto the backup at `path`.
 
     Return the same warning as `rebuild`.
@@ -102,18 +110,18 @@ def roll_forward(path: pathlib.Path, plan: RebuildPlan, paths: list[pathlib.Path
         headers = [segment.read_header_at(each) for each in paths]
         _check_space(path.parent, sum(header.size for header in headers))
         with progress.phase("Replaying the archived changes"):
-            warning = replay.roll_forward(
+            warning = snapshots.roll_forward(
                 path,
                 paths,
                 plan.revision,
                 plan.base.cluster_id,
-                leases=lambda _: ArchivedLeases.from_headers(headers),
+                lambda _: ArchivedLeases.from_headers(headers),
             )
     except errors.ArchiveError as error:
         pairs = zip(plan.segments, paths, strict=True)
         culprit = next((each for each, file in pairs if _is_malformed(file)), plan.segments[0])
         raise DamagedError(str(error), [culprit.name]) from error
-    _check_hash(path, plan, [hashed for each in headers for hashed in each.hashes])
+    _check_hash(path, plan, [hashed for each in headers for hashed in each.hashes], snapshots)
     return warning
 
 
@@ -129,9 +137,9 @@ def _size(folder: pathlib.Path) -> int:
     return sum(each.lstat().st_size for each in folder.iterdir())
 
 
-def _enable_auth(path: pathlib.Path) -> None:
+def _enable_auth(path: pathlib.Path, snapshots: SnapshotFiles) -> None:
     try:
-        auth.enable(path)
+        snapshots.enable_auth(path)
     except ValueError as error:
         raise errors.ArchiveError(
             f"cannot enable authentication, because {path.name} is damaged: {error}"
@@ -216,7 +224,9 @@ def _check_space(folder: pathlib.Path, size: int) -> None:
         )
 
 
-def _check_hash(path: pathlib.Path, plan: RebuildPlan, hashes: list[responses.HashKV]) -> None:
+def _check_hash(
+    path: pathlib.Path, plan: RebuildPlan, hashes: list[responses.HashKV], snapshots: SnapshotFiles
+) -> None:
     """Compare the rebuilt data with the newest usable HashKV result in the archive, if any.
 
     HashKV covers the history since the last compaction. So a hash is unusable if the backup was
@@ -230,7 +240,7 @@ def _check_hash(path: pathlib.Path, plan: RebuildPlan, hashes: list[responses.Ha
     known = [h for h in usable if base.revision < h.revision <= plan.revision]
     known.sort(key=lambda hashed: hashed.revision, reverse=True)
     fitting = (
-        h for h in known if kv_hash.matches_hash(path, h.revision, h.compact_revision, h.hash)
+        h for h in known if snapshots.matches_hash(path, h.revision, h.compact_revision, h.hash)
     )
     sound = next((each.revision for each in fitting), base.revision)
     if known and sound < known[0].revision:

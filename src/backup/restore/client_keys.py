@@ -21,12 +21,12 @@ _MAX_CHARM_KEYS = 100  # far more than the charm's elections and locks use
 
 
 def in_plan(
-    plan: RebuildPlan, paths: Sequence[pathlib.Path], fetch_base: Callable[[], pathlib.Path]
+    plan: RebuildPlan, paths: Sequence[pathlib.Path], in_base: Callable[[Collection[bytes]], bool]
 ) -> bool:
     """Return whether a plan, whose segments are in these files, gives a client's key.
 
-    `fetch_base` downloads the backup. It is called only if the segments and the manifest do not
-    settle the question.
+    `in_base` is `in_file` for the plan's backup and revision, and takes the deleted keys. It needs
+    a download, so it is called only if the segments and the manifest do not settle the question.
     """
     deleted = set[bytes]()
     for path in reversed(paths):
@@ -37,7 +37,7 @@ def in_plan(
             return True
     if plan.revision >= plan.base.revision and _manifest_shows_key(plan.base, deleted):
         return True
-    return in_file(fetch_base(), plan.revision, deleted)
+    return in_base(deleted)
 
 
 def _manifest_shows_key(base: Manifest, deleted: Collection[bytes]) -> bool:

@@ -19,9 +19,8 @@ from backup.pitr.archive import DamagedError
 from backup.remote import error_map, rclone
 from backup.remote.error_map import RemoteError
 from backup.restore import peer_transfer
+from backup.snapshot_files import SNAPSHOTS, SnapshotFiles
 from cluster.model.generation import PointInTime, RemoteBackup, SharedFile, UnitSnapshot
-from etcd.changelog import replay
-from etcd.offline import snapshot
 from etcd.storage import snapshot_hash
 from machine import files
 
@@ -90,6 +89,7 @@ def fetch(
     other: rclone.Remote | None = None,
     keys: Keys | None = None,
     listed: tuple[archive.Segment, ...] = (),
+    snapshots: SnapshotFiles = SNAPSHOTS,
 ) -> Fetched:
     """Fetch a snapshot and check that it is the expected one. It is not synced to disk.
 
@@ -104,6 +104,7 @@ def fetch(
         other: the root of a second remote, for objects that `remote` lacks or has damaged.
         keys: the application's signing keys, for a `PointInTime`.
         listed: see `rebuild.rebuild`.
+        snapshots: decompresses and changes the file.
 
     Raises:
         DamagedError: the backup, the local snapshot or a segment is damaged.
@@ -115,7 +116,7 @@ def fetch(
             return _fetch_file(source, directory)
         if isinstance(source, UnitSnapshot):
             with _naming_damage(source.id):
-                return _fetch_unit_snapshot(source, directory, tls)
+                return _fetch_unit_snapshot(source, directory, tls, snapshots)
         if isinstance(source, SharedFile):
             return _fetch_shared(source, directory, tls)
         with _naming_damage(source.id):
@@ -124,7 +125,9 @@ def fetch(
             return fetched
         assert remote and fetched.manifest  # noqa: S101
         stored = archive.Archive(remote, source.folder, other)
-        warning = rebuild.rebuild(fetched.path, fetched.manifest, source, stored, keys, listed)
+        warning = rebuild.rebuild(
+            fetched.path, fetched.manifest, source, stored, keys, listed, snapshots
+        )
         return Fetched(fetched.path, fetched.manifest, warning=warning)
     except OSError as error:
         raise RemoteError(
@@ -177,7 +180,7 @@ def _fetch_shared(source: SharedFile, directory: pathlib.Path, tls: TLS | None) 
 
 
 def _fetch_unit_snapshot(
-    source: UnitSnapshot, directory: pathlib.Path, tls: TLS | None
+    source: UnitSnapshot, directory: pathlib.Path, tls: TLS | None, snapshots: SnapshotFiles
 ) -> Fetched:
     stored = pathlib.Path(source.path)
     target = directory / _FILE
@@ -188,14 +191,14 @@ def _fetch_unit_snapshot(
         stored = _fetch_shared(shared, directory, tls).path.replace(download)
     try:
         _check_free_space(directory, source.size)
-        found = compression.decompress(stored, target, source.compression, source.size)
+        found = snapshots.decompress(stored, target, source.compression, source.size)
     except FileNotFoundError as error:
         raise RemoteError(error_map.Kind.NOT_FOUND, f"{name} has been deleted") from error
     finally:
         download.unlink(missing_ok=True)
     _check_digest(name, found, source.sha256, source.size)
-    if source.revision < snapshot.revision(target):
-        replay.truncate(target, source.revision)
+    if source.revision < snapshots.read_revision(target):
+        snapshots.truncate(target, source.revision)
     return Fetched(target, trailer_checked=found.trailer_matches)
 
 

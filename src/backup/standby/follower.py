@@ -33,8 +33,15 @@ class Follower:
         primary: the values of the export, with that update applied.
     """
 
-    def __init__(self, remote: rclone.Remote, primary: Primary, workdir: pathlib.Path) -> None:
-        self.mirror = Mirror(workdir)
+    def __init__(
+        self,
+        remote: rclone.Remote,
+        primary: Primary,
+        workdir: pathlib.Path,
+        snapshots: verify.SnapshotTools = verify.TOOLS,
+    ) -> None:
+        self._snapshots = snapshots
+        self.mirror = Mirror(workdir, snapshots)
         self._update_file = updates.MIRRORED_FILE.inside(self.mirror.path)
         self.update = updates.parse(self._update_file.read(), primary.keys)
         self.primary = primary.updated(self.update)
@@ -110,7 +117,7 @@ class Follower:
         source = fetch.source_of(self.primary.folder, manifest)
         with create.work_directory(self._workdir) as folder:
             fetched = fetch.fetch(source, folder / "fetched", self._remote)
-            found = verify.verify_snapshot(
+            found = self._snapshots.verify(
                 fetched.path, folder / "proof", manifest, trailer_checked=fetched.trailer_checked
             )
             comparable = manifest.hash and manifest.hash_compacted == found.compacted
@@ -124,5 +131,5 @@ class Follower:
         with create.work_directory(self._workdir) as folder:
             point, _ = self.mirror.build(folder / "snapshot.db")
             expected = structs.replace(point.base, revision=point.revision)
-            verify.verify_snapshot(folder / "snapshot.db", folder / "proof", expected)
+            self._snapshots.verify(folder / "snapshot.db", folder / "proof", expected)
         return point

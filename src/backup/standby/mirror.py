@@ -20,6 +20,7 @@ from backup.catalog.manifest import Manifest
 from backup.pitr import auth_history, choice, lease_check, lineage, rebuild
 from backup.pitr.archive import DamagedError, Segment
 from backup.pitr.recovery_points import RebuildPlan, RecoveryPoints
+from backup.snapshot_files import SNAPSHOTS, SnapshotFiles
 from etcd.changelog import segment as segment_file
 from machine import files, state_file
 from machine.state_file import StateFile
@@ -54,7 +55,8 @@ class Mirror:
     An empty `CLUSTER/NAME.unusable` marks a segment that is intact, but cannot be replayed.
     """
 
-    def __init__(self, workdir: pathlib.Path) -> None:
+    def __init__(self, workdir: pathlib.Path, snapshots: SnapshotFiles = SNAPSHOTS) -> None:
+        self._snapshots = snapshots
         self.path = workdir / keeper_files.MIRROR_FOLDER
 
     def segments(self) -> list[Segment]:
@@ -155,7 +157,7 @@ class Mirror:
         held = self.segments()
         try:
             lineage.check(plan, paths, held, self._list_unusable(), lambda s: self.path / s.name)
-            return rebuild.roll_forward(target, plan, paths)
+            return rebuild.roll_forward(target, plan, paths, self._snapshots)
         except DamagedError as error:
             for name in error.objects:
                 (self.path / name).with_suffix(_UNUSABLE).touch()

@@ -21,6 +21,7 @@ import errors
 from backup import create, keeper_files, keeper_status
 from backup.admin import current_status
 from backup.continuity.assessment import Assessment
+from backup.host import REAL, MemberAccess
 from backup.pitr import archive, auth_history, tail
 from backup.pitr.recovery_points import RecoveryPoints
 from backup.remote import rclone
@@ -168,7 +169,13 @@ def _save_with_retries(
     raise BackupError(f"the upload did not finish within {limit}. {problem}".strip())
 
 
-def save(config: keeper_files.Config, remote: rclone.Remote, *, archives: bool) -> None:
+def save(
+    config: keeper_files.Config,
+    remote: rclone.Remote,
+    *,
+    archives: bool,
+    member: MemberAccess = REAL.etcd,
+) -> None:
     """Upload what the remote lacks of this unit's data. Its member must be stopped.
 
     That is the archive's tail if `archives` is set and the tail is enough, and otherwise a backup.
@@ -186,7 +193,7 @@ def save(config: keeper_files.Config, remote: rclone.Remote, *, archives: bool) 
         raise BackupError(f"its data is not the cluster's: {why}")
     if fault_reports.DATA.read().fault in (Fault.DIVERGED, Fault.DISPUTED):
         raise BackupError("its data differs from that of other members")
-    held = create.read_stopped(root.etcd_dir)
+    held = member.read_stopped(root.etcd_dir)
     catalog = config.storage.catalog(remote)
     found = current_status.assess_folder(config, remote, held.cluster_id)
     if found.denial:
@@ -207,7 +214,7 @@ def save(config: keeper_files.Config, remote: rclone.Remote, *, archives: bool) 
         origin = create.Origin(
             config.identity.unit, config.workspace.data_root, config.lineage.highest_revision
         )
-        taken = create.back_up_stopped(root.etcd_dir, stamp, catalog, workdir, origin)
+        taken = member.back_up_stopped(root.etcd_dir, stamp, catalog, workdir, origin)
         log.info("Stored the last backup, %s", taken.id)
     log.info("The remote has all of this member's data, up to revision %d", held.revision)
 

@@ -22,6 +22,7 @@ from backup.local.catalog import LocalCatalog
 from backup.remote import encryption, rclone, selection
 from backup.remote.error_map import Kind, RemoteError
 from backup.remote.selection import Choice
+from backup.stores import STORES, StoreAccess
 from cluster.analysis import revision_bump
 from cluster.model.generation import RemoteBackup, Source
 from cluster.model.mode import Role
@@ -104,9 +105,18 @@ class Backups:
         chosen: the primary remote, as the operator has configured it.
         folder: the application's folder on that remote.
         copy: the secondary remote, if there is one.
+        store: opens the remotes.
     """
 
-    def __init__(self, node: Node, chosen: Choice, folder: str, copy: Choice | None = None):
+    def __init__(
+        self,
+        node: Node,
+        chosen: Choice,
+        folder: str,
+        copy: Choice | None = None,
+        store: StoreAccess = STORES,
+    ):
+        self._store = store
         self.node = node
         self._chosen = chosen
         self._copy = copy or selection.OFF
@@ -244,7 +254,7 @@ class Backups:
                 waiting=state is selection.RemoteState.WAITING,
                 transient=state is selection.RemoteState.UNREADABLE,
             )
-        remote = rclone.Remote(settings)
+        remote = self._store.connect(settings)
         catalog = Catalog(remote, self._folder)
         is_slip = False
         try:
@@ -301,7 +311,7 @@ class Backups:
         """
         if (settings := self._settings) is None:
             raise errors.BackupError(self.refusal)
-        return rclone.Remote(settings)
+        return self._store.connect(settings)
 
     @property
     def is_off(self) -> bool:
@@ -324,7 +334,7 @@ class Backups:
 
     def secondary_remote(self) -> rclone.Remote | None:
         """Return the secondary remote, or None if there is none."""
-        return rclone.Remote(settings) if (settings := self._copy_settings) else None
+        return self._store.connect(settings) if (settings := self._copy_settings) else None
 
     def remotes_for(self, detail: RemoteBackup) -> tuple[rclone.Remote, rclone.Remote | None]:
         """Return the remote to restore a backup from, and the other remote if there are two.

@@ -33,11 +33,12 @@ from backup.pitr.archive import Archive, Segment
 from backup.pitr.pruning import Pruning
 from backup.remote import error_map, rclone
 from backup.remote.error_map import RemoteError
+from backup.stores import StoreAccess
 from etcd.storage import snapshot_hash
 from keeper.backups import copy_policy, retention
 from keeper.backups.copy_policy import Archives, CopyJob, Rounds
 from keeper.backups.retention import UnreadableManifests
-from keeper.host import REAL, KeeperHost, StoreAccess
+from keeper.host import REAL, KeeperHost
 from machine import files
 from machine.waiting import DutyCycle
 from values import juju_run

@@ -17,6 +17,7 @@ from msgspec import structs
 
 import errors
 from backup import keeper_files, verify
+from backup.host import REAL, BackupHost
 from backup.remote.error_map import RemoteError
 from backup.standby import credentials, mirror
 from backup.standby import status as standby_status
@@ -33,12 +34,13 @@ _ERRORS = (RemoteError, errors.EtcdError, OSError)
 
 
 def _build_follower(
-    storage: keeper_files.Storage, workspace: keeper_files.Workspace
+    storage: keeper_files.Storage, workspace: keeper_files.Workspace, host: BackupHost = REAL
 ) -> Follower | None:
     """Return a follower for the current configuration, or None if this is no standby."""
     with contextlib.suppress(RemoteError):
         if primary := credentials.parse(storage.read_secrets().primary):
-            return Follower(storage.root(), primary, pathlib.Path(workspace.workdir))
+            workdir = pathlib.Path(workspace.workdir)
+            return Follower(host.store.primary(storage), primary, workdir, host.snapshots)
     return None
 
 
@@ -46,8 +48,12 @@ class StandbyTasks:
     """Follows the primary in the keeper's secrets, and writes the standby's status."""
 
     def __init__(
-        self, trigger_hook: Callable[[], object], status: pathlib.Path = standby_status.FILE.path
+        self,
+        trigger_hook: Callable[[], object],
+        status: pathlib.Path = standby_status.FILE.path,
+        host: BackupHost = REAL,
     ) -> None:
+        self._host = host
         self._trigger_hook = trigger_hook
         self._status_file = standby_status.FILE.at(status)
         self._lock = threading.Lock()
@@ -63,7 +69,8 @@ class StandbyTasks:
 
     def follow_archive(self, inputs: keeper_files.Inputs) -> float:
         """Download the newest changes, and return the seconds until the next call."""
-        if (follower := _build_follower(inputs.config.storage, inputs.config.workspace)) is None:
+        follower = _build_follower(inputs.config.storage, inputs.config.workspace, self._host)
+        if follower is None:
             return _IDLE
         began = time.monotonic()
         earlier = self._survey
@@ -127,7 +134,7 @@ class StandbyTasks:
 
     def follow_backups(self, inputs: keeper_files.Inputs) -> float:
         """Fetch a newer backup and prove the newest state, if either is due."""
-        follower = _build_follower(inputs.config.storage, inputs.config.workspace)
+        follower = _build_follower(inputs.config.storage, inputs.config.workspace, self._host)
         survey = self._survey
         if follower is None or survey is None or time.monotonic() < self._retry_at:
             return _IDLE

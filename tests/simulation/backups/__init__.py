@@ -1,10 +1,10 @@
 """Random histories of backups: the real keepers and commands, in a simulated world.
 
 - `world` has the applications, their machines, and the truth about their data.
-- `store`, `etcd` and `world.Clock` are what the keeper is given (`keeper.host`). `archiver` steps
-  the real archiver in place of its process and threads.
+- `store`, `etcd` and `world.Clock` implement the ports of `backup.host` and `keeper.host`.
+  `archiver` steps the real archiver in place of its process and threads.
 - `juju` stands in for Juju, and calls the functions that hooks and actions call.
-- `seams` replaces the I/O that the commands do directly. It patches no module of the keeper.
+- `seams` replaces what belongs to the process, such as its clock, threads and state files.
 - `runner` drives the processes, `events` has everything that can happen, and `history` plays a
   random series of those.
 - `invariants` and `promises` check that nothing is lost, `duties` and `pace` that work is done in

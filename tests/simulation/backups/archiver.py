@@ -1,31 +1,25 @@
-"""Runs the real archiver one segment at a time, on a simulated watch and segment format."""
+"""Runs the real archiver one segment at a time, on a simulated watch."""
 
 from __future__ import annotations
 
-import functools
-import hashlib
-import types
-from typing import TYPE_CHECKING, Any
-
-from msgspec import structs
+from typing import TYPE_CHECKING
 
 import errors
 from backup import archiver_status
 from backup.remote.error_map import RemoteError
-from etcd import proto
 from etcd.changelog.auth import AuthState
 from etcd.changelog.events import KeyChange
-from etcd.changelog.segment import Header, SegmentRecord
+from etcd.changelog.segment import Header, SegmentWriter
 from etcd.client.responses import KeyValue
 from keeper.archiver.process import Archiver
 from keeper.backups import election
 from simulation.backups import duties
 from simulation.backups.world import CLOCK, HOUR, Changes, State, require
+from support import watch_messages
 
 if TYPE_CHECKING:
     import pathlib
     from collections.abc import Iterator
-    from typing import BinaryIO
 
     from backup.keeper_files import Config
     from keeper.archiver.start import Base
@@ -36,7 +30,9 @@ KEY = b"k"
 
 
 def key_of(state: State | None) -> KeyValue | None:
-    return state and KeyValue(KEY, str(state.number).encode(), 1, state.revision, 1, 0)
+    return state and KeyValue(
+        KEY, str(state.number).encode(), state.revision, state.revision, 1, 0
+    )
 
 
 class Process:
@@ -109,12 +105,17 @@ class Stream:
     def __init__(self, after: int) -> None:
         self._after = after
 
-    def __iter__(self) -> Iterator[list[State]]:
+    def __iter__(self) -> Iterator[bytes]:
         world = CLOCK.world
-        yield world.machine.app.cluster.head.since(self._after)
+        cluster = world.machine.app.cluster
+        events = (
+            watch_messages.put(each.revision, KEY, key_of(each).value)
+            for each in cluster.head.since(self._after)
+        )
+        yield watch_messages.response(*events, cluster_id=cluster.id)
         stuck = world.buckets["primary"].down or world.buckets["primary"].read_only
         world.now += 60 if stuck or world.random.random() < 0.1 else 10
-        yield []
+        yield watch_messages.response(cluster_id=cluster.id)
 
     def request_response_at(self, _: float) -> None:
         pass
@@ -123,25 +124,22 @@ class Stream:
         pass
 
 
-class Writer:
-    """Stands in for `SegmentWriter`. The file only refers to the truth in `World.files`."""
+class Writer(SegmentWriter):
+    """Writes a real segment, checks its timing, and records the truth in `World.files`."""
 
-    def __init__(self, path: pathlib.Path, after: int) -> None:
-        self._path, self._first = path, after + 1
+    def __init__(self, path: pathlib.Path, cluster_id: int, after: int) -> None:
+        super().__init__(path, cluster_id, after)
         self._state: State | None = None
-        self.last, self.size, self._at = after, 0, 0
         self._opened_at, self._finished = CLOCK.world.now, False
 
-    def add(self, at: int, states: list[State]) -> list[Any]:
-        if states:
-            self._state, self._at = states[-1], at
-            self.last, self.size = states[-1].revision, self.size + len(states)
-        return [types.SimpleNamespace(revision=each.revision, lease=0) for each in states]
+    def add(self, at: int, message: bytes) -> list[KeyChange]:
+        if changes := super().add(at, message):
+            self._state = CLOCK.world.machine.app.cluster.head.at(self.last)
+        return changes
 
     def finish(self, header: Header) -> tuple[Header, str]:
-        world, at = CLOCK.world, self._at
-        facts = {"first": self._first, "last": self.last, "size": self.size}
-        header = structs.replace(header, began=at, ended=at, **facts)
+        world = CLOCK.world
+        header, sha256 = super().finish(header)
         self._finished = True
         if process := world.machine.archiver:
             seconds = world.now - self._opened_at
@@ -156,36 +154,13 @@ class Writer:
         else:
             require(world.now == self._opened_at, "a stopping archiver waits for more changes")
         deployment = world.machine.app.deployment
-        content = world.add_file(Changes(header, self._state, deployment, world.now))
-        self._path.write_bytes(content)
-        return header, hashlib.sha256(content).hexdigest()
+        world.files[self._path.read_bytes()] = Changes(header, self._state, deployment, world.now)
+        return header, sha256
 
     def discard(self) -> None:
         """Check that the archive of a cluster that was active lately says that it is idle."""
+        super().discard()
         world, process = CLOCK.world, CLOCK.world.machine.archiver
         if world.is_calm and process and world.now < process.changed_at + HOUR / 2:
             idle = world.now - self._opened_at
             require(self._finished or idle < 60, "an empty segment is overdue")
-
-
-def _find(content: bytes) -> Changes:
-    if content not in CLOCK.world.files:
-        raise errors.ArchiveError("an archive segment is damaged or truncated")
-    return CLOCK.world.files[content]
-
-
-def read_header(file: BinaryIO) -> Header:
-    return _find(file.read()).header
-
-
-def read(path: pathlib.Path) -> Iterator[SegmentRecord]:
-    found = _find(path.read_bytes())
-    for each in found.state.since(found.header.first - 1) if found.state else ():
-        change = KeyChange(each.revision, False, KEY, _row(each.number, each.revision))
-        yield SegmentRecord(found.header.ended, [change])
-
-
-@functools.lru_cache(4096)
-def _row(number: int, revision: int) -> bytes:
-    facts = {"create_revision": 1, "mod_revision": revision, "version": 1}
-    return proto.KeyValue(key=KEY, value=str(number).encode(), **facts).SerializeToString()

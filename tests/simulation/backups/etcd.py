@@ -1,4 +1,4 @@
-"""The simulated etcd: its client, its snapshots, and the tools that read and change those.
+"""The simulated etcd: its client, and the ports for the cluster and for snapshots.
 
 Everything here acts for the running machine.
 """
@@ -24,22 +24,25 @@ from backup.remote.error_map import RemoteError
 from backup.restore import fetch
 from cluster.model.view import Member
 from etcd.changelog import last_write
+from etcd.changelog.leases import LeasedKeys
 from etcd.client import responses
 from etcd.client.comparison import Comparison, HashKV, Pair
 from etcd.client.responses import KeyValue
 from etcd.datadir.stamp import Stamp
 from etcd.faults import consistency
+from etcd.storage import snapshot_hash
 from keeper import host
 from simulation.backups import archiver, store
 from simulation.backups.world import CLOCK, Snapshot, State, Violation
 
 if TYPE_CHECKING:
     import pathlib
-    from collections.abc import Callable, Generator, Sequence
+    from collections.abc import Generator, Sequence
 
     from backup.catalog.repository import Catalog
     from backup.keeper_files import Config
     from backup.pitr.recovery_points import RebuildPlan
+    from etcd.storage.snapshot_hash import SnapshotHasher
     from simulation.backups.world import Cluster
 
 VERSION = "3.6.0"
@@ -80,6 +83,9 @@ class Client:
 
     def members(self, **_: object) -> responses.Membership:
         return responses.Membership(_members(), self._cluster.id)
+
+    def majority_hash(self, *given: int, **_: object) -> HashKV | None:
+        return _find_majority_hash(*given)
 
     def metrics(self, _: str) -> str:
         return ""
@@ -145,7 +151,7 @@ CLIENT = Client()
 
 
 class Etcd(host.EtcdAccess):
-    """The keeper's access to the cluster."""
+    """The port for the cluster."""
 
     def cluster(self, _: object) -> Client:
         return CLIENT
@@ -173,9 +179,17 @@ class Etcd(host.EtcdAccess):
     def back_up(
         self, config: Config, client: Client, remote: Any, cache: object, compare: bool, _: bool
     ) -> Manifest:
-        return create_backup(
-            client, client, config.storage.catalog(remote), comparison_wait=compare
-        )
+        return _create_backup(config.storage.catalog(remote), compare=compare)
+
+    def back_up_now(self, *given: Any, comparison_delay: float, **_: object) -> Manifest:
+        return _create_backup(given[2], compare=True, later=bool(comparison_delay), on_demand=True)
+
+    def read_stopped(self, _: pathlib.Path) -> create.StoppedMember:
+        cluster = CLIENT._cluster
+        return create.StoppedMember(cluster.id, cluster.head.revision, cluster.auth)
+
+    def back_up_stopped(self, _: object, __: object, catalog: Catalog, *___: object) -> Manifest:
+        return _create_backup(catalog, compare=False)
 
     @contextlib.contextmanager
     def stage_local_snapshot(self, *_: object) -> Generator[tuple[Manifest, pathlib.Path]]:
@@ -185,11 +199,11 @@ class Etcd(host.EtcdAccess):
             yield manifest, folder / "packed"
 
     def verify_backup(self, config: Config, manifest: Manifest, _: object) -> verify.Verification:
-        with _as_worker() as (folder, remote):
+        with _as_worker() as (folder, remote), judging_verification():
             source = fetch.source_of(config.storage.folder, manifest)
             download = functools.partial(fetch.fetch, source, folder, remote)
-            compare = functools.partial(majority_hash, CLIENT, manifest.cluster_id)
-            return verify.verify_backup(download, folder, manifest, compare)
+            compare = functools.partial(CLIENT.majority_hash, manifest.cluster_id)
+            return verify.verify_backup(download, folder, manifest, compare, snapshots=SNAPSHOTS)
 
     def verify_archive(
         self, config: Config, plan: RebuildPlan, target: Manifest, _: object
@@ -199,7 +213,10 @@ class Etcd(host.EtcdAccess):
         )
         with _as_worker() as (folder, remote):
             keys = config.storage.signing_keys()
-            found = read(fetch.fetch(source, folder, remote, keys=keys, listed=plan.segments).path)
+            fetched = fetch.fetch(
+                source, folder, remote, None, None, keys, plan.segments, SNAPSHOTS
+            )
+        found = read(fetched.path)
         if found.mixed or _hash(found.state, found.damaged).hash != target.hash:
             raise verify.MismatchError.between(plan.base, target)
 
@@ -210,10 +227,7 @@ class Etcd(host.EtcdAccess):
         return archiver.Stream(after)
 
     def open_segment(self, path: pathlib.Path, cluster_id: int, after: int) -> archiver.Writer:
-        return archiver.Writer(path, after)
-
-
-HOST = host.KeeperHost(store.Store(), Etcd(), CLOCK)
+        return archiver.Writer(path, cluster_id, after)
 
 
 @contextlib.contextmanager
@@ -229,7 +243,7 @@ def _as_worker() -> Generator[tuple[pathlib.Path, store.Remote]]:
     """Yield a directory and the remote, and report errors as the worker process does."""
     try:
         with work_directory() as folder:
-            yield folder, CLOCK.world.machine.config.storage.root()
+            yield folder, HOST.store.primary(CLOCK.world.machine.config.storage)
     except (RemoteError, errors.EtcdError) as error:
         kind = verify.VerificationError if verify.is_damage(error) else verify.InconclusiveError
         raise kind(str(error)) from error
@@ -285,37 +299,26 @@ def _compare_members(state: State) -> consistency.MemberVerdict:
     return consistency.judge(found, machine.app.machines.index(machine) + 1)
 
 
-def create_backup(_: object, __: object, catalog: Catalog, *___: object, **given: Any) -> Manifest:
+def _create_backup(
+    catalog: Catalog, *, compare: bool, later: bool = False, on_demand: bool = False
+) -> Manifest:
     """Do what `create.create_backup` does."""
     world = CLOCK.world
     manifest, content = _take_snapshot()
     comparison, snapshot = BackupComparison(0.0, 0.0, lambda _: None), world.snapshots[manifest.id]
-    if given.get("comparison_wait", math.inf):
+    if compare:
         comparison._verdict = verdict = _compare_members(snapshot.state)
-        comparison._starts_at = starts_at = (
-            math.inf if given.get("comparison_delay") else -math.inf
-        )
+        comparison._starts_at = starts_at = math.inf if later else -math.inf
         comparison._source = world.machine.app.machines.index(world.machine) + 1
         if not verdict.confirmed:
             world.tied.add(manifest.id)
         if snapshot.damaged and starts_at < 0:
             world.known_damaged.add(manifest.id)
-    manifest = structs.replace(manifest, on_demand=given.get("on_demand", False))
+    manifest = structs.replace(manifest, on_demand=on_demand)
     return catalog.publish(manifest, content, None, comparison.finish)
 
 
-def read_stopped(_: pathlib.Path) -> create.StoppedMember:
-    cluster = CLIENT._cluster
-    return create.StoppedMember(cluster.id, cluster.head.revision, cluster.auth)
-
-
-def back_up_stopped(_: object, __: object, catalog: Catalog, *___: object) -> Manifest:
-    return create_backup(None, None, catalog, comparison_wait=0.0)
-
-
-def majority_hash(
-    _: object, cluster_id: int, revision: int, source: int = 0, **__: object
-) -> HashKV | None:
+def _find_majority_hash(cluster_id: int, revision: int, source: int = 0) -> HashKV | None:
     cluster = CLOCK.world.machine.app.cluster
     state = cluster.head.at(revision) if revision >= cluster.compacted else None
     usable = state and cluster.id == cluster_id and not cluster.blocked
@@ -335,8 +338,6 @@ def majority_hash(
 
 # Reading and changing snapshots
 
-_VERIFY_BACKUP = verify.verify_backup
-
 
 def read(path: pathlib.Path) -> Snapshot:
     """Return the truth about a file whose checksum has been checked."""
@@ -347,53 +348,73 @@ def _change(path: pathlib.Path, **changes: object) -> None:
     path.write_bytes(CLOCK.world.add_file(dataclasses.replace(read(path), **changes)))
 
 
-def truncate(path: pathlib.Path, revision: int, **_: object) -> str:
-    if revision < read(path).compacted:
-        raise errors.ArchiveError("the revision is compacted")
-    _change(path, state=read(path).state.at(revision))
-    return ""
+class Snapshots(verify.SnapshotTools):
+    """The port for snapshots. A file only refers to the truth in `World.files`."""
+
+    def decompress(self, source: pathlib.Path, target: pathlib.Path, *_: object) -> SnapshotHasher:
+        target.write_bytes(source.read_bytes())
+        return snapshot_hash.digest(target)
+
+    def read_revision(self, path: pathlib.Path) -> int:
+        return read(path).state.revision
+
+    def read_keys_without_ttl(self, *_: object) -> LeasedKeys:
+        return LeasedKeys()  # No key has a lease.
+
+    def matches_hash(self, *_: object) -> bool:
+        return False  # It is asked only if the hashes differ, and compaction changes none here.
+
+    def has_client_key(self, *_: object) -> bool:
+        return True
+
+    def truncate(self, path: pathlib.Path, revision: int, *_: object) -> str:
+        if revision < read(path).compacted:
+            raise errors.ArchiveError("the revision is compacted")
+        _change(path, state=read(path).state.at(revision))
+        return ""
+
+    def roll_forward(
+        self, path: pathlib.Path, segments: Sequence[pathlib.Path], revision: int, *_: object
+    ) -> str:
+        state, mixed = read(path).state, False
+        for each in map(read, segments):
+            if each.header.first > state.revision + 1:
+                break
+            if each.header.last > state.revision:
+                mixed = mixed or each.state.at(state.revision) is not state
+                state = each.state
+        if state.revision < revision:
+            raise errors.GapError(f"no segment has revision {state.revision + 1}")
+        _change(path, state=state.at(revision), mixed=mixed)
+        return ""
+
+    def enable_auth(self, path: pathlib.Path) -> None:
+        _change(path, auth=read(path).auth._replace(enabled=True))
+
+    def verify(
+        self, path: pathlib.Path, _: object, manifest: Manifest, *__: object, **___: object
+    ) -> verify.Verification:
+        snapshot = read(path)
+        CLOCK.world.last_verified = manifest, snapshot
+        hashed = _hash(snapshot.state, snapshot.damaged).hash
+        found = verify.Verification(manifest.revision, 1, hashed, -1, None, 1.0, 0)
+        return verify.compare_hash(path, found, manifest.agreed_hash, self)
 
 
-def roll_forward(
-    path: pathlib.Path, segments: Sequence[pathlib.Path], revision: int, *_: object, **__: object
-) -> str:
-    state, mixed = read(path).state, False
-    for each in map(read, segments):
-        if each.header.first > state.revision + 1:
-            break
-        if each.header.last > state.revision:
-            mixed = mixed or each.state.at(state.revision) is not state
-            state = each.state
-    if state.revision < revision:
-        raise errors.GapError(f"no segment has revision {state.revision + 1}")
-    _change(path, state=state.at(revision), mixed=mixed)
-    return ""
-
-
-def enable_auth(path: pathlib.Path) -> None:
-    _change(path, auth=read(path).auth._replace(enabled=True))
-
-
-def verify_snapshot(
-    path: pathlib.Path, _: object, manifest: Manifest, *__: object, **___: object
-) -> verify.Verification:
-    snapshot = read(path)
-    hashed = _hash(snapshot.state, snapshot.damaged).hash
-    found = verify.Verification(manifest.revision, 1, hashed, -1, None, 1.0, 0)
-    return verify.compare_hash(path, found, manifest.agreed_hash)
-
-
-def verify_backup(
-    download: Callable, directory: pathlib.Path, manifest: Manifest, *others: Any
-) -> verify.Verification:
-    """Run the real verification, and judge its failure."""
-    world, download = CLOCK.world, functools.cache(download)
+@contextlib.contextmanager
+def judging_verification() -> Generator[None]:
+    """Check that a verification in the block fails only for a backup that deserves it."""
+    world = CLOCK.world
     try:
-        return _VERIFY_BACKUP(download, directory, manifest, *others)
+        yield
     except verify.VerificationError as error:
+        manifest, snapshot = world.last_verified
         world.log(f"{manifest.id} fails verification")
-        snapshot = read(download().path)
         in_history = world.machine.app.cluster.head.at(manifest.revision) is snapshot.state
         if in_history and not snapshot.damaged:
             raise Violation(f"a sound backup fails verification: {manifest.id}") from error
         raise
+
+
+SNAPSHOTS = Snapshots()
+HOST = host.KeeperHost(store=store.Store(), etcd=Etcd(), snapshots=SNAPSHOTS, clock=CLOCK)

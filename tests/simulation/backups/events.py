@@ -79,7 +79,7 @@ class Events(Runner):
 
     def on_verify(self) -> None:
         with self.command():
-            juju.build_operations().verify("latest")
+            juju.verify("latest")
 
     def on_pin(self) -> None:
         if wanted := self._draw_backup():

@@ -16,6 +16,7 @@ from backup.continuity.promise import Promise, Reading
 from cluster.model.generation import Generation, Source
 from hook.backups.remotes import Remotes
 from simulation.backups import juju
+from simulation.backups.store import Store
 from simulation.backups.world import CLOCK, Application, Machine, Violation, require
 
 if TYPE_CHECKING:
@@ -71,7 +72,9 @@ def _ask_health(world: World) -> Promise | None:
     if config.off or cluster.blocked or machine.keeper is None or not _is_decidable(world):
         return None
     readings = [Reading(cluster.head.revision, CLOCK.time())] * world.random.randrange(2)
-    promised = current_status.read(config, machine.keeper.status, cluster.id, readings).promise
+    promised = current_status.read(
+        config, machine.keeper.status, cluster.id, readings, store=Store()
+    ).promise
     if promised is None:
         require(world.buckets["primary"].down or world.corrupted, "health cannot check the store")
     return promised if promised and promised.revision else None

@@ -13,6 +13,7 @@ from backup.catalog import write_access
 from backup.local.store import LocalStore
 from cluster.analysis import revision_bump
 from simulation.backups import juju, promises, records
+from simulation.backups.store import Store
 from simulation.backups.world import CLOCK, Violation, require
 
 if TYPE_CHECKING:
@@ -296,7 +297,7 @@ def check_health(world: World) -> None:
     config, cluster = machine.config, app.cluster
     if config.off:
         return
-    status = current_status.read(config, machine.keeper.status, cluster.id).status
+    status = current_status.read(config, machine.keeper.status, cluster.id, store=Store()).status
     if status.folder.write_denial or status.scheduler.error or not status.backups.newest:
         return
     if status.backups.newest in world.known_damaged:

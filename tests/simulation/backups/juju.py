@@ -14,15 +14,18 @@ import errors
 from backup import keeper_files
 from backup.local.catalog import LocalCatalog
 from backup.pitr.archive import DamagedError
-from backup.remote import encryption, rclone, selection
+from backup.remote import encryption, selection
 from backup.remote.error_map import RemoteError
 from backup.restore import fetch
 from cluster.analysis import revision_bump
 from cluster.maintenance.model import Hold
 from cluster.model.generation import RemoteBackup
 from cluster.model.mode import Mode, Stage
+from cluster.model.unit_record import DiskReport, Unit
 from commands.framework.action_base import ActionError
 from commands.recovery import restore_source
+from etcd.datadir.root import DataRoot
+from etcd.datadir.stamp import STAMP_FILE
 from hook.backups import damage_reports, last_writes
 from hook.backups.manager import Backups
 from hook.backups.sources import RestoreSources
@@ -56,17 +59,18 @@ class Peers:
     def restored(self) -> Any:
         return self._app.restored
 
+    def upgrade(self) -> None:
+        return None
+
     def state(self) -> dict[str, str]:
         return {}
 
     def ensure_backup_keys(self, _: object) -> Any:
         return self._app.keys
 
-    def units(self) -> list[Any]:
-        return [
-            types.SimpleNamespace(name=each.name, alive=True, peer_url="url", token="token")
-            for each in self._app.machines
-        ]
+    def units(self) -> list[Unit]:
+        disk = DiskReport(token=self._app.generation.token)
+        return [Unit(each.name, peer_url="url", disk=disk) for each in self._app.machines]
 
     def extras(self, unit: str) -> dict[str, str]:
         machine = next(each for each in self._app.machines if each.name == unit)
@@ -123,6 +127,13 @@ def add_passphrases(
     return selection.encrypt(choices, secret, None, inherited)[0].settings
 
 
+class SimulatedBackups(Backups):
+    """Gives the operator's commands the simulated cluster and ports."""
+
+    def build_operations(self) -> Operations:
+        return replace(super().build_operations(), cluster=etcd.CLIENT, host=etcd.HOST)
+
+
 def build_backups(node: Node | None = None) -> Backups:
     world = CLOCK.world
     options = world.machine.app.options
@@ -132,11 +143,18 @@ def build_backups(node: Node | None = None) -> Backups:
         return ready if wanted and options["remote"] else selection.OFF
 
     copy = choose("copy", options["copy"])
-    return Backups(node or Node(world.machine), choose("primary", True), options["folder"], copy)
+    remotes = choose("primary", True), options["folder"], copy
+    return SimulatedBackups(node or Node(world.machine), *remotes, etcd.HOST.store)
 
 
 def build_operations() -> Operations:
     return build_backups().build_operations()
+
+
+def verify(wanted: str) -> None:
+    """Run `verify-backup`."""
+    with etcd.judging_verification():
+        build_operations().verify(wanted)
 
 
 def configure_keeper() -> None:
@@ -198,7 +216,9 @@ def prepare(source: Source) -> Snapshot:
     world, backups = CLOCK.world, build_backups()
     remotes = backups.remotes_for(source) if isinstance(source, RemoteBackup) else (None, None)
     with etcd.work_directory() as folder:
-        fetched = fetch.fetch(source, folder, remotes[0], None, remotes[1], backups.keys)
+        fetched = fetch.fetch(
+            source, folder, remotes[0], None, remotes[1], backups.keys, snapshots=etcd.SNAPSHOTS
+        )
     found = etcd.read(fetched.path)
     if found.mixed:
         raise Violation(f"a restore mixes two histories: {source}")
@@ -228,5 +248,9 @@ def take_last_backup() -> None:
     """Make one attempt to save the last writes, as the last unit's removal does."""
     config = keeper_files.read_config()
     if config and (target := last_writes.find_target(config.storage, config.backups)):
+        current = DataRoot(config.workspace.data_root).current
+        current.mkdir(exist_ok=True)
+        STAMP_FILE.inside(current).write(etcd.HOST.etcd.read_stamp())
+        remote = etcd.HOST.store.connect(target.settings)
         with contextlib.suppress(*REFUSALS):
-            last_writes.save(config, rclone.Remote(target.settings), archives=False)
+            last_writes.save(config, remote, archives=False, member=etcd.HOST.etcd)

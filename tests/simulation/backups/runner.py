@@ -175,7 +175,7 @@ class Runner:
         self.standby = app.machines[0]
         (self.standby.data_root / "backup").mkdir()
         credentials.write(credentials.Primary(app.options["folder"], primary.keys, 10.0))
-        self.standby.keeper = StandbyTasks(lambda: None)
+        self.standby.keeper = StandbyTasks(lambda: None, host=etcd.HOST)
 
     def poll_standby(self) -> Snapshot | None:
         """Let the standby catch up. Return its data, unless it reports a problem."""
@@ -187,7 +187,7 @@ class Runner:
         status, found = machine.keeper.status, None
         if status.backup:
             with etcd.work_directory() as folder:
-                Mirror(machine.data_root / "backup").build(folder / "built")
+                Mirror(machine.data_root / "backup", etcd.SNAPSHOTS).build(folder / "built")
             found = etcd.read(folder / "built")
             if found.mixed:
                 raise Violation(f"a standby mixes two histories: {status}")
@@ -337,7 +337,7 @@ class Runner:
             self.back_up(**given)
         elif action == "verify-backup":
             with self.command():
-                juju.build_operations().verify(given["backup_id"])
+                juju.verify(given["backup_id"])
         elif action not in ("list-backups", "snapshot"):
             raise Violation(f"the advice is not known: {command} for {app.options}")
 

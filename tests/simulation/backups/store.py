@@ -12,7 +12,7 @@ from backup.remote import encryption, lsjson
 from backup.remote.error_map import Kind, RemoteError
 from backup.remote.objects import Objects
 from backup.remote.settings import RemoteSettings
-from keeper import host
+from backup.stores import StoreAccess
 from simulation.backups import duties, records
 from simulation.backups.world import CLOCK
 
@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
 
     from backup.catalog.repository import Catalog
+    from backup.keeper_files import Storage
 
 BUCKET = RemoteSettings(config="[s]\ntype = s3\n", path="s:bucket")
 SECOND_BUCKET = RemoteSettings(config="[s]\ntype = s3\n", path="s:copies")
@@ -66,18 +67,21 @@ class Bucket:
         return lsjson.RemoteObject(encryption.stored_name(name, key) if key else name, size, at)
 
 
-class Store(host.StoreAccess):
-    """The keeper's access to the buckets."""
+class Store(StoreAccess):
+    """The port for the remotes."""
+
+    def connect(self, settings: RemoteSettings) -> Remote:
+        name = "copy" if settings.path == SECOND_BUCKET.path else "primary"
+        return Remote(CLOCK.world.buckets[name], settings)
+
+    def primary(self, storage: Storage) -> Remote:
+        return self.connect(storage.root().settings)
+
+    def secondary(self, storage: Storage) -> Remote | None:
+        return (copy := storage.copy_root()) and self.connect(copy.settings)
 
     def uploader(self, folder: Remote) -> Remote:
         return folder
-
-
-def open_remote(settings: RemoteSettings, *_: object, **__: object) -> Remote:
-    """Return the root of the bucket that some settings name."""
-    return Remote(
-        CLOCK.world.buckets["copy" if settings.path == "s:copies" else "primary"], settings
-    )
 
 
 def read_catalog(catalog: Catalog, *, heartbeat: bool = True) -> Listing:

@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     import pathlib
     from collections.abc import Callable, Iterable, Iterator
 
+    from backup.catalog.manifest import Manifest
     from backup.remote.settings import RemoteSettings
     from cluster.model.generation import Generation
     from etcd.changelog.segment import Header
@@ -237,6 +238,7 @@ class World:
         self.secret: dict[str, str] | None = None
         self.folders: dict[str, Any] = {}  # see `records.read_folder`
         self.requests: list[str] = []
+        self.last_verified: tuple[Manifest, Snapshot]
         self.app: Application
         self.other: Application | None = None
         self.machine: Machine
@@ -268,8 +270,8 @@ class World:
     def next_number(self) -> int:
         return next(self._numbers)
 
-    def add_file(self, truth: Snapshot | Changes) -> bytes:
-        """Return the content of a new file."""
+    def add_file(self, truth: Snapshot) -> bytes:
+        """Return the content of a new snapshot file."""
         content = b"file %8d" % self.next_number()
         self.files[content] = truth
         return content
@@ -310,4 +312,4 @@ class Clock:
 
 
 CLOCK = Clock()
-"""The clock of the history that is being played. It is also how the seams find the world."""
+"""The clock of the history that is being played. It is also how the ports find the world."""

@@ -46,7 +46,7 @@ def test_stream_does_not_burst_after_a_stall(clock):
 def test_backup_without_a_recorded_hash_is_compared_with_the_members(tmp_path, monkeypatch):
     compared = []
 
-    def compare(_, found, live):
+    def compare(_, found, live, __):
         compared.append(live)
         return found
 

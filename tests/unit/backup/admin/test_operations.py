@@ -71,7 +71,7 @@ def test_verifying_a_backup_keeps_its_archive_verification_time(tmp_path, monkey
         memory_store.folder(store, keys).write_manifest(replace(made, archive_verified_at=5.0))
         return Verification(30, 1, 7, 1, None, 1.0, 1)
 
-    monkeypatch.setattr(fetch, "fetch", lambda *_: fetch.Fetched(tmp_path))
+    monkeypatch.setattr(fetch, "fetch", lambda *_, **__: fetch.Fetched(tmp_path))
     monkeypatch.setattr(verify, "verify_snapshot", verify_meanwhile)
     commands.verify("latest")
     (found,) = memory_store.folder(store, keys).read().manifests
