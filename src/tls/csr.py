@@ -5,7 +5,8 @@ from __future__ import annotations
 import contextlib
 import pathlib
 from collections.abc import Iterable
-from typing import Any
+
+import msgspec
 
 import records
 from machine import state_file
@@ -29,9 +30,33 @@ class SigningRequest(records.Redacted, frozen=True):
     key: bytes
 
 
+class StoredRequest(records.Redacted, frozen=True):
+    """A signing request and what it was made for. This is a stored record.
+
+    Attributes:
+        names: the common name and the subject alternative names.
+        key_type: the value of `certificate-key-type` that it satisfies. "" means `ec`.
+    """
+
+    REDACTED = ("key",)
+
+    names: tuple[str, tuple[str, ...]] = msgspec.field(name="for")
+    csr: str
+    key: str
+    key_type: str = ""
+
+    @property
+    def request(self) -> SigningRequest:
+        """The request and its key."""
+        return SigningRequest(self.csr.encode(), self.key.encode())
+
+
 FILE = StateFile(
     state_file.CONFIG_DIR / "tls/request.json",
-    state_file.json_value(dict[str, Any]),
+    state_file.json_text(
+        msgspec.json.Decoder(StoredRequest).decode,
+        lambda stored: msgspec.json.encode(stored).decode(),
+    ),
     default=None,
     mode=0o600,
     folder_mode=0o755,
@@ -56,15 +81,15 @@ class Requests:
         `spent` is the PEM key of a certificate that is due for renewal. A request with this key is
         replaced, because a CA signs each request only once.
         """
-        names = [common_name, list(certificate.normalize_sans(sans))]
-        wanted = {"for": names, "key_type": key_type.value}
-        with contextlib.suppress(FileNotFoundError, ValueError, KeyError, AttributeError):
-            stored: dict[str, Any] = {"key_type": KeyType.EC.value, **self._file.load()}
-            request = SigningRequest(stored["csr"].encode(), stored["key"].encode())
-            if request.key != spent and all(stored[key] == wanted[key] for key in wanted):
-                return request
+        names = (common_name, tuple(certificate.normalize_sans(sans)))
+        with contextlib.suppress(FileNotFoundError, ValueError):
+            stored = self._file.load()
+            fits = stored.names == names and KeyType(stored.key_type or KeyType.EC) is key_type
+            if fits and stored.request.key != spent:
+                return stored.request
         request = make(common_name, sans, key_type)
-        self._file.write({**wanted, "csr": request.csr.decode(), "key": request.key.decode()})
+        pem, key = request.csr.decode(), request.key.decode()
+        self._file.write(StoredRequest(names, pem, key, key_type.value))
         return request
 
 

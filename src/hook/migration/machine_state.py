@@ -6,7 +6,8 @@ import contextlib
 import os
 import pathlib
 from collections.abc import Callable
-from typing import Any
+
+from msgspec import structs
 
 import errors
 from etcd.server import config as etcd_config
@@ -75,8 +76,6 @@ def keep_signed_request(
     Such a request has an `ec` key. If it is signed, record it as satisfying the option, so that
     it stays until its renewal.
     """
-    stored: dict[str, Any] = csr.FILE.read() or {}
-    if "key_type" in stored or not {"csr", "key"} <= stored.keys():
-        return
-    if is_signed(csr.SigningRequest(stored["csr"].encode(), stored["key"].encode())):
-        csr.FILE.write({**stored, "key_type": key_type()})
+    stored = csr.FILE.read()
+    if stored and not stored.key_type and is_signed(stored.request):
+        csr.FILE.write(structs.replace(stored, key_type=key_type()))

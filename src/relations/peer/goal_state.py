@@ -5,15 +5,14 @@ from __future__ import annotations
 import os
 import re
 import subprocess
-from typing import cast
 
+import msgspec
 from ops import hookcmds
 
-from machine import processes, untrusted
+from machine import processes
 from relations.peer.schema import PeerError
 
 _GOAL_STATE_TIMEOUT = 60.0
-_MAX_BYTES = 4 << 20  # enough for about ten thousand units
 _REMOVAL_HOOKS = tuple(
     f"hooks/{name}"
     for name in ("data-storage-detaching", "cluster-relation-broken", "stop", "remove")
@@ -27,6 +26,18 @@ class DanglingError(PeerError):
 
     On Juju 3.6, `goal-state` keeps failing until the controller is repaired (juju/juju#23212).
     """
+
+
+class _Goal(msgspec.Struct):
+    status: str
+
+
+class _GoalState(msgspec.Struct):
+    units: dict[str, _Goal] | None = None
+
+
+class _ApplicationStatus(msgspec.Struct):
+    units: dict[str, object] | None = None
 
 
 def goal_state() -> dict[str, str]:
@@ -45,17 +56,9 @@ def goal_state() -> dict[str, str]:
             dangling = "saas application" in reason and "not found" in reason
             kind = DanglingError if dangling else PeerError
             raise kind(f"Juju cannot list the application's units: {reason}")
-        found = untrusted.json_object(result.stdout, _MAX_BYTES)
-        goals = cast("dict[str, dict[str, str]]", found.get("units") or {})
-        return {name: str(goal["status"]) for name, goal in goals.items()}
-    except (
-        OSError,
-        subprocess.SubprocessError,
-        ValueError,
-        KeyError,
-        TypeError,
-        AttributeError,
-    ) as error:
+        goals = msgspec.json.decode(result.stdout, type=_GoalState).units or {}
+        return {name: goal.status for name, goal in goals.items()}
+    except (OSError, subprocess.SubprocessError, ValueError) as error:
         raise PeerError(f"Juju cannot list the application's units: {error!r}") from error
 
 
@@ -69,9 +72,9 @@ def units_from_status() -> frozenset[str]:
         result = processes.hook_tool(command, _GOAL_STATE_TIMEOUT)
         if result.returncode:
             return frozenset()
-        found = untrusted.json_object(result.stdout, _MAX_BYTES)
-        return frozenset(map(str, found["application-status"]["units"]))
-    except (OSError, subprocess.SubprocessError, ValueError, KeyError, TypeError):
+        found = msgspec.json.decode(result.stdout, type=dict[str, _ApplicationStatus])
+        return frozenset(found["application-status"].units or ())
+    except (OSError, subprocess.SubprocessError, ValueError, KeyError):
         return frozenset()
 
 
