@@ -96,6 +96,21 @@ def test_rejected_port_is_closed(context: testing.Context, monkeypatch: pytest.M
     assert run(context, before).opened_ports == {testing.TCPPort(2379)}
 
 
+def test_next_leader_converts_the_records_before_its_reconcile(context, monkeypatch):
+    """The leader was down during the refresh, so this unit has had its `upgrade-charm`."""
+    seen = []
+    monkeypatch.setattr(Node, "port", property(lambda _: 2379))
+    monkeypatch.setattr(hook_run, "run", lambda _, node, *__: seen.append(node.peers.state()))
+    old = {"options": json.dumps({"max-txn-ops": 500})}
+    bags = {"local_app_data": {"state": json.dumps(old)}}
+    context.run(context.on.config_changed(), state(bags=bags))
+    context.run(context.on.leader_elected(), state(bags=bags, leader=True))
+    as_follower, as_leader = seen
+    assert as_follower == old
+    assert "options" not in as_leader
+    assert json.loads(as_leader["options-in-force"])["max-txn-ops"] == 500
+
+
 def test_port_is_opened_after_blocked_hook(
     context: testing.Context, monkeypatch: pytest.MonkeyPatch
 ):
