@@ -1,8 +1,8 @@
 """What the operator reads when a role, an operation or the pause refuses an action.
 
 Each reason answers what the operator wanted from that action. A command in it must be one that the
-mode accepts, and that changes nothing for good. `tests/unit/cluster/test_refusals.py` checks
-that in every mode.
+mode accepts, and that changes nothing for good. `tests/unit/cluster/test_refusal_advice.py`
+checks that in every mode.
 """
 
 from __future__ import annotations
