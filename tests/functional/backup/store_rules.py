@@ -128,7 +128,7 @@ class NoDeniedWrite(threading.local):
             if (
                 after
                 and after.denial
-                and keeper._archiver.status
+                and keeper._archive.archiver.status
                 and not keeper.status.scheduler.error
             ):
                 violations.append(f"the archiver runs although {after.denial}")
