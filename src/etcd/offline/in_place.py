@@ -7,8 +7,7 @@ the tool changes only a few small buckets: the member list, the raft position an
 So the tool is given an *extract* instead: a database with all of the snapshot's buckets, but only
 the last row of the `key` bucket, which gives the revision. The tool restores the
 extract and writes the WAL as usual. Its changes are then applied to the snapshot file, which takes
-the place of the restored extract. The result holds the same rows as after a normal restore, once
-etcd has run the compaction that a raised revision schedules (see `compaction`).
+the place of the restored extract. The result holds the same rows as after a normal restore.
 """
 
 from __future__ import annotations
@@ -35,6 +34,8 @@ def restore(
     path: pathlib.Path,
     directory: pathlib.Path,
     run_restore: Callable[[pathlib.Path, pathlib.Path], object],
+    *,
+    compact: bool = False,
 ) -> None:
     """Restore a snapshot into a new data directory, which appears only when it is complete.
 
@@ -46,6 +47,7 @@ def restore(
             may be changed or moved even if the restore fails, so it must not be used again.
         directory: the new `--data-dir`. It must not exist.
         run_restore: runs `snapshot.restore` for a file and a directory, without the hash check.
+        compact: also run `compaction.finish`, unless the file is copied.
 
     Raises:
         errors.EtcdError: the snapshot is damaged, or `run_restore` failed.
@@ -68,7 +70,8 @@ def restore(
             run_restore(path, directory)
             return
         _apply_changes(database, path)
-        compaction.finish(path)
+        if compact:
+            compaction.finish(path)
         # The check needs the CPU and the flush needs the disk, so they run at the same time.
         with concurrent.futures.ThreadPoolExecutor(1) as pool:
             flush = pool.submit(files.fsync, path)

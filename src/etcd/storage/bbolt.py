@@ -129,9 +129,10 @@ class Tree(abc.ABC):
             yield from (row[1:] for row in read_leaf(page) if row.key >= start)
 
     def leaves(self, bucket: bytes | None, start: bytes = b"") -> Iterator[bytes]:
-        """Yield a bucket's leaf pages in key order, from the page where `start` belongs on."""
-        if bucket is not None:
-            yield from self._leaves(bucket, start, iter(range(self.meta.pages)), 0)
+        """Return a bucket's leaf pages in key order, from the page where `start` belongs on."""
+        if bucket is None or is_leaf(bucket):
+            return iter(() if bucket is None else (bucket,))
+        return self._leaves(bucket, start, iter(range(self.meta.pages)), 0)
 
     @abc.abstractmethod
     def page(self, number: int) -> bytes:
@@ -144,16 +145,16 @@ class Tree(abc.ABC):
     def _leaves(
         self, page: bytes, start: bytes, left: Iterator[int], depth: int
     ) -> Iterator[bytes]:
-        if is_leaf(page):
-            yield page
-            return
         children = read_branch(page)
         first = max(bisect.bisect_right(children, start, key=lambda child: child[0]) - 1, 0)
         for _, child in children[first:]:
             # `left` runs out once more pages have been visited than the file contains.
             if depth > MAX_DEPTH or next(left, None) is None:
                 raise FormatError("the database's page tree is too deep or refers to a page twice")
-            yield from self._leaves(self.page(child), start, left, depth + 1)
+            if is_leaf(below := self.page(child)):
+                yield below
+            else:
+                yield from self._leaves(below, start, left, depth + 1)
 
     def _find(self, bucket: bytes, key: bytes) -> Element | None:
         rows = read_leaf(next(self.leaves(bucket, key)))
@@ -180,6 +181,7 @@ class File(Tree):
         except FormatError:
             self._map.close()
             raise
+        self._pages = min(self.meta.pages, len(self._map) // self.meta.page_size)
 
     def __enter__(self) -> Self:
         """Return the file, which is unmapped when the block exits."""
@@ -196,15 +198,15 @@ class File(Tree):
     def page(self, number: int) -> bytes:
         """Return a branch or leaf page, including its overflow pages."""
         size = self.meta.page_size
-        if not 0 < number < self.meta.pages:
+        if not 0 < number < self._pages:
             raise FormatError(f"database page {number} is outside the file")
-        _, kind, _, overflow = _unpack(PAGE, self._map, number * size)
+        _, kind, _, overflow = PAGE.unpack_from(self._map, number * size)
         if kind not in (BRANCH, LEAF):
             raise FormatError(f"unexpected page type {kind:#x}")
-        end = (number + overflow + 1) * size
-        if end > min(self.meta.size, len(self)):
+        end = number + overflow + 1
+        if end > self._pages:
             raise FormatError("a database page extends beyond the end of the file")
-        return self._map[number * size : end]
+        return self._map[number * size : end * size]
 
 
 def read_meta(data: mmap.mmap | bytes) -> Meta:

@@ -25,38 +25,43 @@ def keep_rows(editor: Editor, name: bytes, marks: bytearray) -> None:
     tree = editor.start_tree(name)
     previous: _Leaf | None = None  # It is stored once it cannot take the rows of the next leaf.
     position = 0
-    for leaf in _take_leaves(editor, editor.file.bucket(name) or b"", 0):
+    for leaf in _take_leaves(editor, editor.file.bucket(name) or b""):
         leaf.keep(marks[position : position + leaf.count])
         position += leaf.count
         if leaf.rows == [] or (previous and previous.absorb(leaf)):
             continue
         if previous:
-            tree.append_leaf(previous.store(editor), previous.number)
+            previous.store(editor)
+            tree.append_leaf(previous.key, previous.number)
         previous = leaf
     for row in previous.read_rows() if previous else ():
         tree.append(row.key, row.value)
 
 
-def _take_leaves(editor: Editor, page: bytes, number: int) -> Iterator[_Leaf]:
-    """Yield the leaves below a page, and release its branches. The root's `number` is 0."""
+def _take_leaves(editor: Editor, page: bytes) -> Iterator[_Leaf]:
+    """Yield the leaves of a tree, and release the branches below its root."""
     if bbolt.is_leaf(page):
-        yield _Leaf(number, page)
+        yield _Leaf(b"", 0, page)  # It is the last leaf, whose rows are copied.
         return
-    if number:
-        editor.release(number)
-    for _, child in bbolt.read_branch(page):
-        yield from _take_leaves(editor, editor.file.page(child), child)
+    for key, number in bbolt.read_branch(page):
+        if bbolt.is_leaf(child := editor.file.page(number)):
+            yield _Leaf(key, number, child)
+        else:
+            editor.release(number)
+            yield from _take_leaves(editor, child)
 
 
 class _Leaf:
     """A leaf page from which rows are being deleted.
 
     Attributes:
+        key: the key under which its parent lists it.
         count: the number of rows that the page had.
         rows: the rows that it has now, or None if it is unchanged.
     """
 
-    def __init__(self, number: int, page: bytes) -> None:
+    def __init__(self, key: bytes, number: int, page: bytes) -> None:
+        self.key = key
         self.number = number
         self._page = page
         self.count: int = bbolt.PAGE.unpack_from(page)[2]
@@ -80,9 +85,8 @@ class _Leaf:
         self.rows = rows
         return True
 
-    def store(self, editor: Editor) -> bytes:
-        """Overwrite the page if it has changed, and return its first key."""
-        if self.rows is None:
-            return next(bbolt.iter_leaf(self._page))[1]
-        editor.write_page(bbolt.LEAF, *bbolt.pack_leaf(self.rows), len(self.rows), self.number)
-        return self.rows[0].key
+    def store(self, editor: Editor) -> None:
+        """Overwrite the page if it has changed."""
+        if self.rows is not None:
+            editor.write_page(bbolt.LEAF, *bbolt.pack_leaf(self.rows), len(self.rows), self.number)
+            self.key = self.rows[0].key

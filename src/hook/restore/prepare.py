@@ -28,9 +28,11 @@ from cluster.model.generation import (
     Survivor,
     UnitSnapshot,
 )
+from cluster.model.view import Service
 from etcd.changelog import auth
 from etcd.datadir.stamp import Stamp
 from etcd.offline import in_place, salvage, snapshot
+from etcd.server import service
 from hook.backups import damage_reports
 from hook.lifecycle import installed_releases
 from hook.restore import local_file, sharing, space_checks
@@ -66,7 +68,10 @@ def prepare(
             bump=bump,
             skip_hash_check=True,  # already checked against the proposal's SHA-256
         )
-        in_place.restore(path, node.root.begin_prepare(stamp) / "etcd", run_restore)
+        directory = node.root.begin_prepare(stamp) / "etcd"
+        # Without an old cluster, clients are waiting already, so etcd compacts while it serves.
+        is_serving = service.state() is Service.RUNNING
+        in_place.restore(path, directory, run_restore, compact=is_serving)
 
 
 @contextlib.contextmanager

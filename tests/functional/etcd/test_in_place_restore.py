@@ -11,7 +11,7 @@ import pytest
 import errors
 from backup import verify
 from etcd.changelog import replay
-from etcd.offline import compaction, in_place, snapshot
+from etcd.offline import in_place, snapshot
 from etcd.storage import bbolt, bbolt_writer, wal
 from machine.waiting import wait_until
 
@@ -97,8 +97,7 @@ WRITES = [leave_empty, fill, end_with_large_value, end_with_compacted_delete]
 
 
 @pytest.mark.parametrize("write", WRITES)
-def test_in_place_restore_matches_etcdutl_restore(cluster, write, monkeypatch):
-    monkeypatch.setattr(compaction, "finish", lambda _: None)  # See the next test.
+def test_in_place_restore_matches_etcdutl_restore(cluster, write):
     taken = take_snapshot(cluster, write)
     (node,), members = new_nodes(cluster, 1)
     for bump in (0, 1000):
@@ -126,7 +125,7 @@ def test_early_compaction_gives_the_same_member_as_that_of_etcd(cluster, write):
     nodes, members = new_nodes(cluster, 2)
     restorer(nodes[0], members)(path, nodes[0].data_dir)
 
-    in_place.restore(path, nodes[1].data_dir, restorer(nodes[1], members))
+    in_place.restore(path, nodes[1].data_dir, restorer(nodes[1], members), compact=True)
 
     early = read_rows(nodes[1].data_dir)
     for node in nodes:
@@ -183,15 +182,20 @@ def compacting(request, cluster):
     return path, revision
 
 
-@pytest.mark.parametrize("bump", [5, 1000])
+@pytest.mark.parametrize(("bump", "compact"), [(5, False), (1000, True)])
 @pytest.mark.slow
-def test_restore_during_compaction_bumps_revision(cluster, compacting, bump):
+def test_restore_during_compaction_bumps_revision(cluster, compacting, bump, compact):
     path, revision = compacting
+    finished = dict(read_rows_of(path)[b"meta"]).get(FINISHED)
     (node,), members = new_nodes(cluster, 1)
 
-    in_place.restore(path, node.data_dir, restorer(node, members, bump))
+    in_place.restore(path, node.data_dir, restorer(node, members, bump), compact=compact)
 
-    assert len(read_rows(node.data_dir)[b"key"]) == 19 + 1  # with the row of the new revision
+    rows = read_rows(node.data_dir)
+    if compact:
+        assert len(rows[b"key"]) == 19 + 1  # with the row of the new revision
+    else:
+        assert dict(rows[b"meta"]).get(FINISHED) == finished
     node.start(initial_cluster=members, token="new")
     cluster.await_healthy(nodes=[node])
     client = cluster.client(node)
@@ -209,7 +213,8 @@ def test_backup_taken_during_compaction_passes_verification(cluster, compacting)
         assert (found.revision, found.keys) == (revision, 19)
 
 
-def test_damaged_key_page_is_rejected(cluster):
+@pytest.mark.parametrize("compact", [False, True])
+def test_damaged_key_page_is_rejected(cluster, compact):
     path = take_snapshot(cluster, fill)
     with bbolt.File(path) as file:
         first_leaf = next(file.leaves(file.bucket(b"key")))
@@ -220,7 +225,7 @@ def test_damaged_key_page_is_rejected(cluster):
     (node,), members = new_nodes(cluster, 1)
 
     with pytest.raises(errors.BadHashError):
-        in_place.restore(path, node.data_dir, restorer(node, members))
+        in_place.restore(path, node.data_dir, restorer(node, members), compact=compact)
 
     assert not list(node.data_dir.parent.glob(f"{node.data_dir.name}*"))
 

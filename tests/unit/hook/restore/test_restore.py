@@ -196,7 +196,7 @@ def test_repeated_restore_needs_no_more_space(tmp_path, monkeypatch):
     (node.download_dir / "snapshot.db").write_bytes(GOOD)
     monkeypatch.setattr(files, "free_bytes", lambda _: disk - files.used_bytes(node.root.path))
     monkeypatch.setattr(snapshot, "check_version", lambda *_, **__: None)
-    monkeypatch.setattr(prepare.in_place, "restore", lambda source, *_: source.read_bytes())
+    monkeypatch.setattr(prepare.in_place, "restore", lambda source, *_, **__: source.read_bytes())
     prepare.prepare(node, proposal, initial_member)
     assert not node.download_dir.exists()
     disk = 0

@@ -21,6 +21,7 @@ from cluster.model.generation import (
     Survivor,
     UnitSnapshot,
 )
+from cluster.model.view import Service
 from commands.recovery import restore_source
 from etcd.changelog import auth
 from etcd.offline import in_place, salvage, snapshot
@@ -55,10 +56,14 @@ def run(node, tmp_path, monkeypatch):
         seen.keys = keys
         return types.SimpleNamespace(path=path, warning="")
 
+    def restore(source, target, call, *, compact):
+        seen.compacts = compact
+        call(source, target)
+
     monkeypatch.setattr(fetch, "fetch", download)
     monkeypatch.setattr(auth, "enable", lambda _: setattr(seen, "authenticates", True))
     monkeypatch.setattr(snapshot, "restore", lambda *_, bump, **__: setattr(seen, "bump", bump))
-    monkeypatch.setattr(in_place, "restore", lambda source, target, call: call(source, target))
+    monkeypatch.setattr(in_place, "restore", restore)
 
     def prepare_from(detail, source=Source.BACKUP):
         prepare.prepare(node, Generation(2, "new", source, (MEMBER,), detail), MEMBER)
@@ -70,6 +75,14 @@ def run(node, tmp_path, monkeypatch):
 def test_restore_checks_signatures_and_starts_at_the_proposed_revision(run):
     seen = run(RemoteBackup(**BACKUP))
     assert (seen.keys, seen.bump, seen.authenticates) == (KEYS, 4990, False)
+
+
+@pytest.mark.parametrize(
+    ("state", "is_early"), [(Service.RUNNING, True), (Service.STOPPED, False)]
+)
+def test_history_is_compacted_early_only_if_no_client_waits(run, monkeypatch, state, is_early):
+    monkeypatch.setattr(service, "state", lambda: state)
+    assert run(RemoteBackup(**BACKUP)).compacts is is_early
 
 
 def test_authentication_is_turned_on_before_the_data_is_restored(run):
