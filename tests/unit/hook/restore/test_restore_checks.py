@@ -77,12 +77,10 @@ def test_restore_checks_signatures_and_starts_at_the_proposed_revision(run):
     assert (seen.keys, seen.bump, seen.authenticates) == (KEYS, 4990, False)
 
 
-@pytest.mark.parametrize(
-    ("state", "is_early"), [(Service.RUNNING, True), (Service.STOPPED, False)]
-)
-def test_history_is_compacted_early_only_if_no_client_waits(run, monkeypatch, state, is_early):
+@pytest.mark.parametrize(("state", "early"), [(Service.RUNNING, True), (Service.STOPPED, False)])
+def test_history_is_compacted_early_only_if_no_client_waits(run, monkeypatch, state, early):
     monkeypatch.setattr(service, "state", lambda: state)
-    assert run(RemoteBackup(**BACKUP)).compacts is is_early
+    assert run(RemoteBackup(**BACKUP)).compacts is early
 
 
 def test_authentication_is_turned_on_before_the_data_is_restored(run):
