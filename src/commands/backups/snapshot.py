@@ -137,7 +137,9 @@ def _take_verified(client: Client, path: pathlib.Path, shown: pathlib.Path) -> S
     with snapshot.display_name(shown, path), create.snapshot_lock(wait=600.0):
         with progress.file_phase("Saving the snapshot", f"{path}.part", client.status().db_size):
             taken = client.snapshot(path)
-        info = snapshot.verify(path, sha256=taken.sha256)
+        # The member may run a later version than this unit, as before a takeover.
+        version = (*snapshot.written_by(path), 0)
+        info = snapshot.verify(path, binary_version=version, sha256=taken.sha256)
     return structs.replace(info, path=shown)
 
 

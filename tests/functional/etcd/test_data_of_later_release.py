@@ -10,7 +10,9 @@ import releases
 import errors
 from backup.standby import status as standby_status
 from cluster.model import versions
+from commands.backups.snapshot import save_snapshot
 from etcd.datadir import inspection
+from etcd.datadir.root import DataRoot
 from etcd.offline import snapshot
 from etcd.release import staging
 from etcd.server import service
@@ -106,3 +108,14 @@ def test_volume_lists_the_voters_that_its_member_knew(cluster):
     expected = {(f"{member.id:x}", member.name) for member in members}
     assert all(set(each.names) == expected for each in stored)
     assert {(each.own, node.name) for each, node in zip(stored, nodes, strict=True)} == expected
+
+
+@pytest.mark.usefixtures("installed")
+def test_snapshot_of_a_later_member_is_saved(tmp_path):
+    with contextlib.closing(etcd_cluster.Cluster(tmp_path)) as cluster:
+        with pytest.MonkeyPatch.context() as patch:
+            minors.install(patch, BUILT / LATEST)
+            cluster.bootstrap(1)
+        assert running() == DEFAULT
+        saved = save_snapshot(cluster.client, DataRoot(tmp_path / "root"), str(tmp_path / "saved"))
+    assert snapshot.written_by(saved.path) == versions.minor_of(LATEST)
