@@ -254,6 +254,7 @@ def test_shared_directory_keeps_both_snapshots(tmp_path, monkeypatch):
     told = types.SimpleNamespace(datetime=clock, UTC=datetime.UTC)
     monkeypatch.setattr(snapshot_command, "datetime", told)
     monkeypatch.setattr(snapshot, "verify", lambda path, **_: info(path))
+    monkeypatch.setattr(snapshot, "written_by", lambda _: (3, 6))
     status = types.SimpleNamespace(db_size=len(GOOD))
     taken: list[SnapshotInfo] = []
 
