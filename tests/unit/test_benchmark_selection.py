@@ -28,6 +28,7 @@ def test_clients_selects_its_parts(cli):
 def test_no_name_selects_every_benchmark_once(cli):
     assert {each.name for each in set(cli.BENCHMARKS) - set(cli.select([]))} == {
         "backup-restore",
+        "restore-keys",
         "usage-undelete",
         "verified-backup",
         "verify",

@@ -53,8 +53,9 @@ def check(
     paths = dict(zip(plan.segments, files, strict=True))
     if not paths:
         return
-    links = segment_list.link(listed)
-    by_digest = {each.digest: each for each in listed}
+    related = segment_list.select_related(plan.segments, listed)
+    links = segment_list.link(related)
+    by_digest = {each.digest: each for each in related}
 
     def find_predecessor(of: Segment) -> Segment | None:
         found = by_digest.get(segment.read_header_at(paths[of]).previous[: len(of.digest)])

@@ -29,7 +29,7 @@ _MAX_LENGTH = 4000  # characters, which is about 250 runs; a record's field hold
 
 def encode(chosen: Collection[Segment], listed: Iterable[Segment]) -> str:
     """Return the list of some of the `listed` segments, or "" if it would be too long."""
-    previous = link(listed)
+    previous = link(select_related(chosen, listed))
     left = set(chosen)
     runs = list[str]()
     for last in sorted(chosen, key=lambda each: each.sort_key, reverse=True):
@@ -63,6 +63,12 @@ def decode(text: str, listed: Collection[Segment]) -> tuple[Segment, ...] | None
             found.append(segment)
             segment = previous.get(segment)
     return tuple(sorted(found, key=lambda each: each.sort_key))
+
+
+def select_related(chosen: Iterable[Segment], listed: Iterable[Segment]) -> list[Segment]:
+    """Return the listed segments, except those that end too early to precede a chosen one."""
+    start = min((each.first for each in chosen), default=0) - 1
+    return [each for each in listed if each.last >= start]
 
 
 def link(segments: Iterable[Segment]) -> dict[Segment, Segment]:
