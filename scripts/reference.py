@@ -316,9 +316,9 @@ def metrics() -> Iterator[str]:
     from tls.deadline import Deadline
 
     config = keeper_files.Config(
-        keeper_files.Identity("", ""),
+        keeper_files.UnitIdentity("", ""),
         keeper_files.Lineage(0, ""),
-        keeper_files.Connection((), "", "", "", ""),
+        keeper_files.MemberConnection((), "", "", "", ""),
         keeper_files.Storage("", remote="x", copy="x"),
         keeper_files.BackupOptions(1.0, "", archive_interval=1.0),
         monitoring=keeper_files.Monitoring(certificates={"peer": 0.0}),

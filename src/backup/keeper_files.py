@@ -128,7 +128,7 @@ SECRETS = StateFile(
 )
 
 
-class Identity(msgspec.Struct, frozen=True):
+class UnitIdentity(msgspec.Struct, frozen=True):
     """This unit and its application in Juju.
 
     Attributes:
@@ -171,7 +171,7 @@ class Lineage(msgspec.Struct, frozen=True):
     takeover: bool = False
 
 
-class Connection(msgspec.Struct, frozen=True):
+class MemberConnection(msgspec.Struct, frozen=True):
     """How to reach etcd.
 
     Attributes:
@@ -377,9 +377,9 @@ class Config(msgspec.Struct, frozen=True):
     parts takes those.
     """
 
-    identity: Identity
+    identity: UnitIdentity
     lineage: Lineage
-    connection: Connection
+    connection: MemberConnection
     storage: Storage
     backups: BackupOptions
     snapshots: SnapshotOptions = SnapshotOptions()

@@ -83,7 +83,7 @@ class Cluster(msgspec.Struct, frozen=True):
         return None
 
 
-def cluster_from_config(connection: keeper_files.Connection) -> Cluster:
+def cluster_from_config(connection: keeper_files.MemberConnection) -> Cluster:
     """Return the keeper's connection settings, with this unit's member first."""
     endpoints = tuple(dict.fromkeys((connection.local, *connection.endpoints)))
     return Cluster(endpoints, connection.local, connection.tls)

@@ -33,7 +33,7 @@ from tls.generation_uri import GenerationId
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
-    from backup.keeper_files import Connection, Inputs, KnownPeers
+    from backup.keeper_files import Inputs, KnownPeers, MemberConnection
 
 
 log = logging.getLogger("etcd-keeper")
@@ -130,7 +130,7 @@ class FenceGuard:
                 return certified
         return own
 
-    def _all_connected(self, connection: Connection, known: KnownPeers) -> bool:
+    def _all_connected(self, connection: MemberConnection, known: KnownPeers) -> bool:
         """Whether this unit's etcd is connected to all other members of its cluster."""
         try:
             dialled = peer_links.connected_peers(connection.local, connection.tls, _ETCD_TIMEOUT)

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Generator
 
     from backup.catalog.manifest import Manifest
-    from backup.keeper_files import Config, Connection, Workspace
+    from backup.keeper_files import Config, MemberConnection, Workspace
     from backup.pitr.recovery_points import RebuildPlan
     from backup.remote import rclone
     from backup.verify import Verification
@@ -74,11 +74,11 @@ class EtcdAccess(MemberAccess):
         """Create the handle. `lock` is the file for `create.member_lock`."""
         self._lock = lock
 
-    def cluster(self, connection: Connection) -> worker.Cluster:
+    def cluster(self, connection: MemberConnection) -> worker.Cluster:
         """Return the settings from which to create clients of the whole cluster."""
         return worker.cluster_from_config(connection)
 
-    def connect_local(self, connection: Connection) -> Client:
+    def connect_local(self, connection: MemberConnection) -> Client:
         """Return a client of this unit's member alone."""
         return Client([connection.local], connection.tls)
 
@@ -107,7 +107,7 @@ class EtcdAccess(MemberAccess):
         return None if stamp is None or root.blocks_clients() else stamp.token
 
     def read_stamp(
-        self, connection: Connection, workspace: Workspace, client: Client, cluster_id: int
+        self, connection: MemberConnection, workspace: Workspace, client: Client, cluster_id: int
     ) -> Stamp:
         """Return the stamp of the data that this unit serves. See `source.read_stamp`."""
         return source.read_stamp(client, connection.local, workspace.data_root, cluster_id)
@@ -204,7 +204,9 @@ class EtcdAccess(MemberAccess):
         """Start the process that follows the cluster's changes."""
         return ArchiverProcess(config, base, status)
 
-    def watch(self, connection: Connection, endpoint: str, after: int) -> watch_stream.WatchStream:
+    def watch(
+        self, connection: MemberConnection, endpoint: str, after: int
+    ) -> watch_stream.WatchStream:
         """Return one member's stream of the changes after a revision."""
         return watch_stream.WatchStream(endpoint, connection.tls, after + 1)
 

@@ -19,7 +19,7 @@ from msgspec import structs
 import errors
 from backup import create, keeper_files, keeper_status, schedule
 from backup.catalog.manifest import Manifest
-from backup.keeper_files import Config, Connection, SnapshotOptions, Workspace
+from backup.keeper_files import Config, MemberConnection, SnapshotOptions, Workspace
 from backup.keeper_status import LocalStatus
 from backup.local import policy
 from backup.local.store import LocalSnapshot, LocalStore
@@ -97,7 +97,7 @@ class LocalSnapshots:
         self._announce(store)
 
     def _free_space(
-        self, connection: Connection, workspace: Workspace, store: LocalStore, hold: Hold
+        self, connection: MemberConnection, workspace: Workspace, store: LocalStore, hold: Hold
     ) -> None:
         """Delete the oldest snapshots if the disk is short of space, and that helps."""
         snapshots = _read_manifests(store)
@@ -151,7 +151,11 @@ class LocalSnapshots:
         self._succeed()
 
     def _is_due(
-        self, connection: Connection, options: SnapshotOptions, last: Manifest | None, token: str
+        self,
+        connection: MemberConnection,
+        options: SnapshotOptions,
+        last: Manifest | None,
+        token: str,
     ) -> bool:
         now = self._clock.time()
         progress = self._progress
@@ -170,7 +174,7 @@ class LocalSnapshots:
             )
         return now >= _read_schedule(options).due_at(progress, token, now)
 
-    def _has_turn(self, connection: Connection, client: Client, hold: Hold) -> bool:
+    def _has_turn(self, connection: MemberConnection, client: Client, hold: Hold) -> bool:
         """Return whether neither another member nor an operation on the cluster goes first."""
         self._due_since = min(self._due_since, self._clock.monotonic())
         overdue = self._clock.monotonic() - self._due_since > policy.MAX_WAIT

@@ -47,7 +47,7 @@ class EtcdMetrics(msgspec.Struct, frozen=True):
     alarms: Mapping[str, int] | None = None
 
 
-def scrape_etcd(connection: keeper_files.Connection) -> EtcdMetrics | None:
+def scrape_etcd(connection: keeper_files.MemberConnection) -> EtcdMetrics | None:
     """Query this unit's etcd. Return None if it does not respond or client access is blocked."""
     if service.blocks_clients():
         return None

@@ -131,7 +131,7 @@ class ClusterMonitor:
             self._rechecked_at = now
         return _POLL_INTERVAL
 
-    def _connect(self, connection: keeper_files.Connection) -> Client:
+    def _connect(self, connection: keeper_files.MemberConnection) -> Client:
         if self._client and self._clock() - self._connected_at < _RECONNECT:
             return self._client
         if self._client:

@@ -106,7 +106,9 @@ class StallWatchdog:
             return Fault.NONE
         return stall.diagnose(samples[0], sample, sample.at - self._began)
 
-    def _sample_if_stalled(self, connection: keeper_files.Connection) -> stall.StallSample | None:
+    def _sample_if_stalled(
+        self, connection: keeper_files.MemberConnection
+    ) -> stall.StallSample | None:
         """Return a sample if a request to this unit's member times out, otherwise None.
 
         A learner and a member without a leader never serve reads, so they are not stalled.
@@ -275,7 +277,7 @@ class DataWatchdog:
 
     def _compare_hashes(
         self,
-        connection: keeper_files.Connection,
+        connection: keeper_files.MemberConnection,
         workspace: keeper_files.Workspace,
         comparison: Comparison,
         cluster_id: int,
@@ -308,7 +310,7 @@ class DataWatchdog:
     def _report(
         self,
         lineage: keeper_files.Lineage,
-        connection: keeper_files.Connection,
+        connection: keeper_files.MemberConnection,
         comparison: Comparison,
         here: EndpointStatus,
     ) -> None:

@@ -37,9 +37,9 @@ def build(
         changes: other fields to set.
     """
     config = keeper_files.Config(
-        keeper_files.Identity(unit, unit.replace("/", "-")),
+        keeper_files.UnitIdentity(unit, unit.replace("/", "-")),
         keeper_files.Lineage(generation=1, token="t"),
-        keeper_files.Connection((local,), local, "ca", "cert", "key"),
+        keeper_files.MemberConnection((local,), local, "ca", "cert", "key"),
         keeper_files.Storage("here", str(SECRETS), remote="remote"),
         keeper_files.BackupOptions(interval=0.0, retention=""),
     )

@@ -417,7 +417,7 @@ class Backups:
         claimant = self.claimant
         state = node.peers.state()
         return keeper_files.Config(
-            keeper_files.Identity(
+            keeper_files.UnitIdentity(
                 unit=node.unit,
                 member=node.member,
                 application=claimant.application,
@@ -448,10 +448,10 @@ class Backups:
         )
 
 
-def _describe_connection(node: Node) -> keeper_files.Connection:
+def _describe_connection(node: Node) -> keeper_files.MemberConnection:
     tls = node.admin_tls()
     facts = dict(node.certificate_facts())
-    return keeper_files.Connection(
+    return keeper_files.MemberConnection(
         endpoints=tuple(sorted(node.unit_endpoints())),
         local=node.local_url,
         ca=str(tls.ca),

@@ -16,7 +16,7 @@ from collections.abc import Callable, Sequence
 import background
 import errors
 from backup import keeper_files, worker
-from backup.keeper_files import Connection
+from backup.keeper_files import MemberConnection
 from cluster.analysis import queries
 from cluster.model.view import Member
 from etcd.client import election, responses
@@ -42,7 +42,7 @@ def _fallback_order(voters: Sequence[Member], leader: int) -> list[Member]:
 
 
 def is_other_elected(
-    client: Client, identity: keeper_files.Identity, lineage: keeper_files.Lineage
+    client: Client, identity: keeper_files.UnitIdentity, lineage: keeper_files.Lineage
 ) -> bool:
     """Return whether another unit holds the key or, without an election, is first in order.
 
@@ -77,7 +77,7 @@ class BackupElection:
 
     def __init__(
         self,
-        cluster_of: Callable[[Connection], worker.Cluster] = worker.cluster_from_config,
+        cluster_of: Callable[[MemberConnection], worker.Cluster] = worker.cluster_from_config,
     ) -> None:
         self._cluster_of = cluster_of
         self._client: Client | None = None

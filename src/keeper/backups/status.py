@@ -12,7 +12,7 @@ from keeper.backups import policy
 
 if TYPE_CHECKING:
     from backup.continuity.assessment import Assessment
-    from backup.keeper_files import Identity, Storage
+    from backup.keeper_files import Storage, UnitIdentity
     from backup.keeper_status import CopyStatus, SchedulerStatus, Status
     from keeper.backups.policy import BackupView
 
@@ -26,7 +26,7 @@ PAUSES = (CLOSED, DIVERGED, OUTAGE, NO_KEYS)
 _KEYS_WAIT = 600.0  # seconds after which an unsigned backup is better than none
 
 
-def awaits_keys(identity: Identity, storage: Storage, uptime: float) -> bool:
+def awaits_keys(identity: UnitIdentity, storage: Storage, uptime: float) -> bool:
     """Return whether a keeper that has run for `uptime` seconds should wait for signing keys.
 
     A single unit is the Juju leader, which creates the keys before it starts its keeper.

@@ -57,7 +57,9 @@ def _measure(workspace: keeper_files.Workspace) -> Room:
     return inspection.measure_room(DataRoot(workspace.data_root).etcd_dir, quota=0)
 
 
-def _release_wal(connection: keeper_files.Connection, workspace: keeper_files.Workspace) -> None:
+def _release_wal(
+    connection: keeper_files.MemberConnection, workspace: keeper_files.Workspace
+) -> None:
     """Add raft entries until this member takes a raft snapshot."""
     until = time.monotonic() + _STEP_TIME
     with Client([connection.local], connection.tls) as client:
@@ -69,7 +71,7 @@ def _release_wal(connection: keeper_files.Connection, workspace: keeper_files.Wo
     log.info("Brought a raft snapshot forward, so that etcd deletes its old write-ahead log")
 
 
-def _is_member_behind(client: Client, connection: keeper_files.Connection) -> bool:
+def _is_member_behind(client: Client, connection: keeper_files.MemberConnection) -> bool:
     probes = client.statuses(connection.endpoints or None, _STATUS_TIMEOUT)
     indexes = [probe.status.raft_index for probe in probes if probe.status]
     return len(indexes) < len(probes) or max(indexes) - min(indexes) > _MAX_LAG

@@ -374,7 +374,7 @@ class Maintainer:
         return False
 
     def _defragment_if_still_due(
-        self, client: Client, connection: keeper_files.Connection, before: Situation
+        self, client: Client, connection: keeper_files.MemberConnection, before: Situation
     ) -> None:
         """Defragment this member, unless that is no longer due once it is ready to start.
 
@@ -493,7 +493,7 @@ class ContentsScanner:
         self._contents = Contents()
 
     def latest(
-        self, connection: keeper_files.Connection, options: Options, in_use: int
+        self, connection: keeper_files.MemberConnection, options: Options, in_use: int
     ) -> Contents:
         """Return the result of the latest scan of the keys.
 
@@ -507,7 +507,9 @@ class ContentsScanner:
             self._task.wait(_FIRST_WAIT)
         return self._contents
 
-    def _scan(self, connection: keeper_files.Connection, options: Options, in_use: int) -> None:
+    def _scan(
+        self, connection: keeper_files.MemberConnection, options: Options, in_use: int
+    ) -> None:
         try:
             with Client([connection.local], connection.tls, _PAGE_TIMEOUT) as client:
                 found, live = tally.find_largest(client, _TOP)

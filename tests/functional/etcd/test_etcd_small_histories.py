@@ -145,7 +145,7 @@ def test_altered_archive_is_rejected(member, name):
 
     def restore(events: list[list[bytes]], **told: Any) -> None:
         played.roll(played.last, events, **told)
-        rebuild._check_hash(played.path, plan, [played.hashed(played.last)])
+        rebuild._check_hash(played.path, plan, [played.hashed(played.last)], rebuild.SNAPSHOTS)
 
     restore(played.events)
     alter, told, words = ALTERED[name]

@@ -138,7 +138,7 @@ def stored(manifests: list[Manifest], target: pathlib.Path) -> None:
             ):
                 entry = tarfile.TarInfo(name)
                 entry.size = len(content)
-                entry.mtime = int(manifest.taken_at)
+                entry.mtime = int(backup.taken_at)
                 tar.addfile(entry, io.BytesIO(content))
 
 
