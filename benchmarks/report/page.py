@@ -166,12 +166,13 @@ for a promotion every 30 seconds, which alone is 0.26 million requests a month. 
 would delay the standby, or the end of the primary after a promotion.
 
 **A command that lists the archive** runs the baseline's rclone itself. It also starts Python,
-parses each segment's name and checks its signature, which together take almost as long again. So
-these commands are close to their goal, on either side.
+parses each segment's name and checks its signature, which together take almost as long again.
+`preview` and a dry run then read segments, and so miss their goal narrowly. A dry run through
+`etcd-admin` also starts the charm. Two runs can differ by a tenth.
 
-**`diff-backup`** is close to its goal too. About half of its time is the start of Python and the
-imports of the charm and gRPC, which alone take as long as the baseline. The rest is the reading
-of both revisions in small pages, so that no request blocks the member.
+**`diff-backup`** misses its goal as an action, which loads `ops` and the whole charm. About half
+of its time is such imports. The rest is the reading of both revisions in small pages, so that no
+request blocks the member.
 
 **Encryption** may add a fifth to a backup or a restore. With 64 MiB on two cores, `make bench
 BENCH=encryption` measured 1.19 times the clear-text time for `create-backup`, and 0.95 times for a
