@@ -91,7 +91,7 @@ def test_archive_runs_by_default_except_on_a_drill(production, configured, inter
     backups, _ = deploy(production, interval)
     backups.configure_keeper()
     manager.Backups(backups.node, selection.OFF, archive_site.FOLDER).configure_keeper()
-    assert [each.archive_interval for each in configured] == [expected, 0.0]
+    assert [each.backups.archive_interval for each in configured] == [expected, 0.0]
 
 
 @pytest.mark.parametrize("name", ["log-level", "backup-interval", "local-snapshot-interval"])
