@@ -1,4 +1,4 @@
-"""What the operator is told of the data that a restore does not use."""
+"""The messages about data that a restore does not use."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which backup or point a name or a time means, and what the operator is told if there is none."""
+"""Which backup or point a name or a time means, and the message if there is none."""
 
 from __future__ import annotations
 
