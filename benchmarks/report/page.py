@@ -159,6 +159,7 @@ the namespace appears. Its goal is the time of `undelete` for as many keys.
 **Requests** are counted with rclone 1.60, on a simulated S3 without encryption, for one hour's
 work at the default intervals. With steady writes, each of the hour's 360 segments is uploaded,
 downloaded to verify it, and deleted. Without writes, most requests are listings and heartbeats.
+About half of the traffic is the listing of the archive, which finds holes and vanished segments.
 
 A standby's primary misses both goals. It uploads an index with each segment, and a segment at
 least every minute, which shows the standby that it is running. Each of its three units also looks
