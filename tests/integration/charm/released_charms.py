@@ -61,7 +61,10 @@ def pack(commit: str, current: pathlib.Path, *, own_build: bool = False) -> path
         name = f"etcd-{commit}{'+own' if own_build else ''}"
         shares_etcd = not own_build and _pins_current_etcd(git, commit)
         if shares_etcd:
-            shared += [e for e in base.infolist() if e.filename.startswith("releases/")]
+            # An earlier charm starts new clusters on the latest etcd that it finds.
+            minors = (each for each in releases.BUNDLED if each <= releases.DEFAULT)
+            names = tuple(f"releases/etcd-{minor}." for minor in minors)
+            shared += [e for e in base.infolist() if e.filename.startswith(names)]
         # manifest.yaml holds the time of packing, so it would defeat the cache.
         contents = sorted((e.filename, e.CRC) for e in shared if e.filename != "manifest.yaml")
         digest = hashlib.sha256(repr(contents).encode()).hexdigest()[:12]
