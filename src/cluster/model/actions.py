@@ -205,7 +205,7 @@ ACTIONS = {
         aborts=_TIED_TO_THE_GENERATION,
         exceptions=[_despite_outdated_records("It brings the records up to date.")],
     ),
-    "restart": Action(changes=[Change.MEMBERS], needs=[RUNNING_CLUSTER, NO_PAUSE]),
+    "restart": Action(changes=[Change.MEMBERS], needs=[RUNNING_CLUSTER]),
     "member-remove": Action(changes=[Change.MEMBERS], needs=[RUNNING_CLUSTER]),
     "move-leader": Action(changes=[Change.MEMBERS], needs=[RUNNING_CLUSTER]),
     "compact": Action(

@@ -11,6 +11,7 @@ from cluster.model.view import RebootRequest
 from commands.framework import registry
 from commands.framework.action_base import ActionError, ActionHost
 from hook.reconcile import fast_path
+from machine import procfs
 from values import juju_run
 
 
@@ -22,13 +23,13 @@ def _restart(host: ActionHost, reboot: bool) -> dict[str, Any]:
     peers = host.node.peers
     request = peers.reboot_request()
     peers.set_reboot_request(None)
-    message = start_rolling_restart(host)
+    message = _start_rolling_restart(host)
     if request and any(unit.boot.id in request.boots for unit in peers.units()):
         message += ". The reboots that had not begun are cancelled"
     return {"message": message}
 
 
-def start_rolling_restart(host: ActionHost) -> str:
+def _start_rolling_restart(host: ActionHost) -> str:
     """On the leader, request a rolling restart. Return a message for the result."""
     host.node.peers.request_restart()
     fast_path.reconcile_soon(host.node)
@@ -45,10 +46,19 @@ def _start_reboots(host: ActionHost) -> dict[str, Any]:
     """Request a round of reboots, and return the action's results.
 
     Raises:
-        ActionError: the round could not begin now. It must not begin unexpectedly, days later.
+        ActionError: the round would lose data, or could not begin now. It must not begin
+            unexpectedly, days later.
     """
     peers = host.node.peers
     record, units = peers.generation(), peers.units()
+    if host.mode.paused:
+        resume = wording.resume_command(host.application)
+        raise ActionError(f"No machine was rebooted, because the charm is paused. Run {resume}")
+    if len(units) < absence.REDUNDANT and procfs.is_in_memory(host.node.root.path):
+        raise ActionError(
+            "No machine was rebooted, because a reboot would erase the data, which is in memory. "
+            "Add a unit whose data is on a disk, then remove this unit"
+        )
     if (obstacle := _find_obstacle(host)) or record is None:
         raise ActionError(
             f"No machine was rebooted, because {obstacle or 'there is no cluster'}. Try again "

@@ -54,7 +54,7 @@ own-cluster:
     preview: [downgrade, upgrade]
   paused:
     preview: [downgrade, upgrade]
-    refused: [restart, rotate-ca]
+    refused: [rotate-ca]
   outdated:
     refused: [alarm-disarm, compact, create-backup, defrag, delete-backup, downgrade,
       export-credentials, finish-rotation, finish-take-over, member-remove, move-leader, open,

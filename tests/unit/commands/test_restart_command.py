@@ -14,8 +14,11 @@ from cluster.model.view import RebootRequest
 from commands.framework.action_base import ActionError
 from commands.members import restart
 from hook.reconcile import fast_path
+from machine import procfs
 from relations.peer import schema
 from unit.cluster.views import member, record, unit
+
+ON_DISK, IN_MEMORY = "on disk", "in memory"
 
 
 class Host:
@@ -25,7 +28,7 @@ class Host:
 
     def __init__(self, size: int = 3) -> None:
         self.mode = Mode()
-        self.node = types.SimpleNamespace(peers=self)
+        self.node = types.SimpleNamespace(peers=self, root=types.SimpleNamespace(path=ON_DISK))
         self.known = [unit(n, boot=Boot(f"boot{n}")) for n in range(size)]
         self.members = [member(n) for n in range(size)]
         self.stored = ""
@@ -54,8 +57,9 @@ class Host:
 
 
 @pytest.fixture(autouse=True)
-def _no_hooks(monkeypatch: pytest.MonkeyPatch) -> None:
+def _no_machine(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(fast_path, "reconcile_soon", lambda _: None)
+    monkeypatch.setattr(procfs, "is_in_memory", IN_MEMORY.__eq__)
 
 
 @pytest.mark.parametrize("size", [1, 2, 3])
@@ -70,6 +74,7 @@ def test_request_records_each_boot_and_warns_of_an_outage(size):
     "fault",
     [
         {"mode": Mode(Stage.TAKEOVER)},
+        {"mode": Mode(paused=True)},
         {"mode": Mode(operations=(Operation.UPGRADE,))},
         {"mode": Mode(operations=(Operation.REMOVAL,))},
         {"members": [member(0), member(1), member(2, healthy=False)]},
@@ -85,10 +90,21 @@ def test_round_that_cannot_begin_is_refused(fault):
     assert host.reboot_request() is None
 
 
-def test_plain_restart_cancels_the_round():
+@pytest.mark.parametrize("size", [1, 2, 3])
+def test_data_in_memory_needs_a_quorum_that_stays_up(size):
+    host: Any = Host(size)
+    host.node.root.path = IN_MEMORY
+    with contextlib.suppress(ActionError):
+        restart._restart(host, reboot=True)
+    assert (host.reboot_request() is None) == (size < 3)
+
+
+@pytest.mark.parametrize("paused", [False, True])
+def test_plain_restart_cancels_the_round(paused):
     host: Any = Host()
     assert "cancelled" not in restart._restart(host, reboot=False)["message"]
     restart._restart(host, reboot=True)
+    host.mode = Mode(paused=paused)
     assert "cancelled" in restart._restart(host, reboot=False)["message"]
     assert (host.reboot_request(), host.restarts) == (None, 2)
 
