@@ -23,6 +23,7 @@ from backup.remote import error_map
 from backup.remote.error_map import RemoteError
 from backup.restore import client_keys
 from backup.snapshot_files import SnapshotFiles
+from cluster.access.model import REVERTS_PREFIX
 from cluster.model import versions
 from etcd.client import responses
 from etcd.client.api import Client
@@ -68,7 +69,8 @@ class Verification(msgspec.Struct, frozen=True):
 
     Attributes:
         revision: the snapshot's revision.
-        keys: the number of keys at that revision.
+        keys: the number of keys at that revision, without the journals of reverts. Those would
+            make `client_keys` take a backup without a client's key for one that has many.
         hash: HashKV at that revision.
         compacted: the compact revision that the hash was computed with.
         matched: whether the hash equals the cluster's. None if they could not be compared: the
@@ -255,7 +257,7 @@ def verify_snapshot(
         with progress.phase("Comparing hashes"):
             served = served_revision(client, revision)
             found = client.hash_kv(client.endpoints[0], served, timeout=left)
-            keys = client.count(served)
+            keys = client.count(served) - client.count(served, REVERTS_PREFIX)
         # Poll the memory use once more, because a short verification may have been polled only
         # once, at its start.
         memory = monitor.check(force=True)

@@ -92,4 +92,5 @@ def _revision(row_name: bytes) -> int:
 
 
 def _is_client_key(key: bytes) -> bool:
-    return not key.startswith(CHARM_PREFIX.encode())
+    # The row that raises the revision in a restore has no key, and stays in later backups.
+    return bool(key) and not key.startswith(CHARM_PREFIX.encode())

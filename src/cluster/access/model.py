@@ -18,6 +18,8 @@ ROLE_PREFIX = "etcd-charm:"
 """The charm gives each of its users a role with this prefix and the user's name."""
 CHARM_PREFIX = "/etcd-charm/"
 """The prefix of the keys that the charm itself stores in etcd."""
+REVERTS_PREFIX = f"{CHARM_PREFIX}reverts/"
+"""The prefix of the journals of reverts. These are the only keys of the charm that can be many."""
 READ, READWRITE = 0, 2  # values of etcd's `Permission.Type`
 
 

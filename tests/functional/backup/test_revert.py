@@ -8,6 +8,7 @@ import archive_site
 import pytest
 
 import errors
+from backup import verify
 from backup.admin.undelete import journal, writer
 from backup.admin.undelete.procedure import Site
 from commands import etcd_admin
@@ -279,3 +280,13 @@ def test_revert_and_its_undo_survive_compactions_with_the_archive(cluster):
     compact()
     cluster.follow_preview(done.data["undo"])
     assert cluster.values() == {"a": "2", "b": "3"}
+
+
+def test_journal_does_not_count_as_data_of_a_backup(cluster, tmp_path):
+    good = cluster.put(config="1")
+    cluster.put(config="2")
+    cluster.revert(good)
+    cluster.client.delete("/app/config")
+    assert cluster.client.count() == 1
+    taken = cluster.client.snapshot(tmp_path / "taken.db", cluster.client.endpoints[0]).path
+    assert verify.verify_snapshot(taken, tmp_path / "verify").keys == 0

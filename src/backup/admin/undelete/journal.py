@@ -14,12 +14,12 @@ import secrets
 import msgspec
 
 from backup.admin.undelete.selection import Selection
-from cluster.access.model import CHARM_PREFIX
+from cluster.access.model import REVERTS_PREFIX
 from etcd.client import bulk
 from etcd.client.api import Client
 
 MAX_JOURNALS = 20  # the number of most recent reverts that can be undone
-_ROOT = f"{CHARM_PREFIX}reverts/".encode()
+_ROOT = REVERTS_PREFIX.encode()
 
 
 class Journal:

@@ -180,8 +180,8 @@ def undo_revert(
         if not reverted:
             raise BackupError(
                 "Found no revert to undo. Nothing was changed. Give the same revision, until and "
-                "selection of keys as in the revert. If you did, that revert wrote no key, or is "
-                f"not among the last {MAX_JOURNALS}"
+                "selection of keys as in the revert. If you did, that revert wrote no key, is "
+                f"not among the last {MAX_JOURNALS}, or was discarded by a restore"
             )
         past = ClusterHistory(client, site.open_backups)
 

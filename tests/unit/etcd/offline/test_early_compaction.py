@@ -8,6 +8,7 @@ import random
 
 import pytest
 
+from backup.restore import client_keys
 from etcd import protowire
 from etcd.changelog.replay import ROW_KEY
 from etcd.offline import compaction
@@ -108,3 +109,8 @@ def test_full_disk_leaves_the_compaction_to_etcd(restored, monkeypatch):
 def test_repeated_revision_counts_as_damage(restored):
     with pytest.raises(FormatError):
         compaction.finish(restored([row(2, 1, 5), row(3, 2, 5), row(3, 2, 5), row(4, 1, 5)]))
+
+
+def test_row_of_the_raised_revision_is_not_a_clients_key(restored):
+    assert client_keys.in_file(restored([row(2, 1, 10)]))
+    assert not client_keys.in_file(restored([row(2, 1, 10), row(3, 1, None)]))
