@@ -18,6 +18,7 @@ from backup import schedule
 from backup.catalog import listing, pins, write_access
 from backup.continuity import expiry, missing
 from backup.pitr import journal
+from cluster.model import versions
 from machine.waiting import Backoff
 
 if TYPE_CHECKING:
@@ -483,7 +484,8 @@ def _is_unchanged(view: BackupView, folder: Assessment) -> bool:
 def _is_backup_requested(view: BackupView, folder: Assessment) -> bool:
     """Return whether an extra backup is needed.
 
-    That is so after an unsound backup, a hole in the archive, or a change to the users.
+    That is so after an unsound backup, a hole in the archive, a downgrade, or a change to the
+    users.
     """
     if not folder.current:
         return False
@@ -491,6 +493,9 @@ def _is_backup_requested(view: BackupView, folder: Assessment) -> bool:
     taken = folder.taken_at(last, view.config.identity.unit, view.now)
     if last.id in folder.listing.encryption:  # The new passphrase alone must restore the data.
         return True
+    running = versions.minor_of(view.poll.version)
+    if view.poll.version and running < versions.minor_of(last.storage_version):
+        return True  # This etcd cannot read it, so nothing newer could be restored.
     count = view.timers.replacements
     delay = Backoff(*_REPLACEMENT_DELAY).delay_after(count) if count else 0.0
     if _is_suspect(last) and view.now - taken >= delay:

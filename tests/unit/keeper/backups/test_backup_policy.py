@@ -47,3 +47,14 @@ def test_verification_waits_for_a_compared_backup(ago, step):
 def test_backup_that_awaits_its_comparison_is_verified_before_a_newer_one(age, changes, first):
     older = replace(memory_store.manifest(NOW - age, 4), source_member=1, **changes)
     assert decide(1, older=[older]).backup.revision == (4 if first else 5)
+
+
+@pytest.mark.parametrize(
+    ("stored", "is_due"), [("3.5.0", False), ("3.6.0", False), ("3.7.0", True)]
+)
+def test_backup_is_due_if_etcd_cannot_read_the_last_one(stored, is_due):
+    last = replace(memory_store.manifest(NOW - 1, 5), storage_version=stored)
+    config = keeper_config.build(interval=3600.0)
+    folder = assess(Stored("here", Listing((last,)), has_keys=False), config.claimant, 7)
+    view = BackupView(NOW, config, Poll(7, 9, "3.6.18", elected=True), folder, Status())
+    assert (policy.next_backup_at(view, folder) <= NOW) is is_due
