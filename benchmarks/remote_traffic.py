@@ -19,6 +19,7 @@ import archive_site
 import backup_parts as parts
 
 from backup.catalog import write_access
+from backup.catalog.listing import SNAPSHOTS
 from backup.catalog.owner import FolderOwner, Heartbeat
 from backup.continuity.assessment import Stored, assess
 from backup.pitr import archive, journal
@@ -125,6 +126,14 @@ class _Run:
         for kind, amount in used.items():
             cost[kind] = cost.get(kind, 0) + times * amount
 
+    def _age(self, prefix: str) -> None:
+        """Make objects an hour older. A manifest is cached only if a later object exists."""
+        objects = self._store.objects
+        with self._store.lock:
+            for key in [key for key in objects if key.startswith(prefix)]:
+                content, at = objects[key]
+                objects[key] = content, at - _HOUR
+
     def primary_hour(self) -> _Cost:
         """Return the cost of one hour of archiving, backup, verification and pruning."""
         site, load, cost = self._site, self._load, _Cost()
@@ -167,7 +176,7 @@ class _Run:
 
     def add_checks(self, cost: _Cost) -> None:
         """Add an hour of the primary's periodic checks. Each is done once and multiplied."""
-        site, load, objects = self._site, self._load, self._store.objects
+        site, load = self._site, self._load
         site.archiving.close()  # Its uploads would be multiplied too.
         catalog = site.config.storage.catalog(site.remote, site.folder / "manifests")
         beat = Heartbeat(time.time(), write_access.HEARTBEAT)
@@ -177,7 +186,7 @@ class _Run:
 
         # A backup makes the elected unit list three more times, and every unit downloads its
         # manifest once before that is cached, and once after.
-        objects.update({key: (content, at - _HOUR) for key, (content, at) in objects.items()})
+        self._age("")
         self._charge(cost, lambda: catalog.write_heartbeat(beat), _HOUR / write_access.HEARTBEAT)
         read()
         self._charge(cost, read, 30 + 12 * (_UNITS - 1))  # The elected unit lists most.
@@ -215,6 +224,8 @@ class _Run:
             survey = follower.survey(survey, site.folder / "standby-manifests", tracker)
             follower.fetch_changes(survey)
 
+        self._age(f"{archive_site.FOLDER}/{SNAPSHOTS}/")
+        site.catalog.write_heartbeat(Heartbeat(time.time(), write_access.HEARTBEAT))
         follower.fetch_backup(site.catalog.read().manifests[0])
         poll()
         minutes = [_Cost() for _ in range(3)]
