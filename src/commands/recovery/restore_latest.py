@@ -10,10 +10,11 @@ import logging
 from typing import TYPE_CHECKING
 
 import errors
-from backup.pitr import choice
+from backup.pitr import auth_history, choice
 from backup.remote.error_map import RemoteError
 from cluster.access.model import CHARM_PREFIX
 from etcd.admin import upload_request
+from etcd.changelog import auth
 from machine.waiting import wait_until
 
 if TYPE_CHECKING:
@@ -35,6 +36,21 @@ def find_obstacle(backups: Backups) -> str:
     if not backups.node.settings.backup_interval:
         return "scheduled backups are off"
     return ""
+
+
+def lacks_users(backups: Backups, target: RestoreTarget) -> bool:
+    """Return whether the running cluster's users or roles have changed since a target's backup.
+
+    Such a change has no revision, and only a new backup can save it.
+    """
+    if not target.running_revision:
+        return False
+    try:
+        with backups.build_operations().cluster.client() as client:
+            return auth.differs(client, auth_history.state_of(target.plan.base))
+    except errors.EtcdError as error:
+        log.info("Cannot compare the users with the backup's: %s", error)
+        return False
 
 
 def await_archive(backups: Backups, target: RestoreTarget) -> bool:

@@ -123,10 +123,13 @@ def _stored_source(charm: CharmInterface, node: Node, params: Mapping[str, Any])
     wanted = chosen.target.running_revision
     is_preview = params.get("dry-run") or params.get(admin_command.PREVIEW_KEY)
     obstacle = restore_latest.find_obstacle(backups) if wanted else ""
-    must_save = wanted > chosen.target.plan.revision and not obstacle
+    lacks_users = restore_latest.lacks_users(backups, chosen.target)
+    must_save = (wanted > chosen.target.plan.revision or lacks_users) and not obstacle
     if must_save and not is_preview:
-        chosen, obstacle = _save_last_writes(backups, chosen, select)
+        chosen, obstacle = _save_last_writes(backups, chosen, select, needs_backup=lacks_users)
     detail, target, warnings, is_empty = chosen
+    if lacks_users and obstacle:
+        warnings += (f"WARNING: the last changes to users and roles are lost: {obstacle}",)
     if must_save and is_preview:
         target = structs.replace(target, later_revisions=None)
         is_empty = False
@@ -162,14 +165,18 @@ def _stored_source(charm: CharmInterface, node: Node, params: Mapping[str, Any])
 
 
 def _save_last_writes(
-    backups: Backups, chosen: ChosenSource, select: Callable[[], ChosenSource]
+    backups: Backups,
+    chosen: ChosenSource,
+    select: Callable[[], ChosenSource],
+    *,
+    needs_backup: bool,
 ) -> tuple[ChosenSource, str]:
     """Store the writes that the running cluster has, through the archive or else in a backup.
 
     Return the newest data afterwards, and why it may still lack some of them, or "".
     """
     wanted = chosen.target.running_revision
-    if restore_latest.await_archive(backups, chosen.target):
+    if not needs_backup and restore_latest.await_archive(backups, chosen.target):
         chosen = select()
         if chosen.target.plan.revision >= wanted and not chosen.target.unusable:
             return chosen, ""
@@ -178,6 +185,8 @@ def _save_last_writes(
 
 
 def _describe_saving(node: Node, params: Mapping[str, Any], target: RestoreTarget) -> str:
+    if target.running_revision <= target.plan.revision:
+        return "users or roles have changed since that backup, so the restore first takes another"
     return (
         f"the cluster is at revision {target.running_revision}. The restore first saves those "
         f"writes, and includes them. To go back to revision {target.plan.revision} instead, start "

@@ -39,6 +39,7 @@ class Cluster:
     def __init__(self, folder, monkeypatch) -> None:
         self.stored, self.unusable, self.backups = 10, None, []
         self.keys, self.archiver_runs, self.failure = 1, True, None
+        self.has_new_users = False
         self.detail = RemoteBackup(sha256="a")
         self.cluster = self
         peers = fake_unit.Peers(
@@ -56,6 +57,12 @@ class Cluster:
 
     def count(self, prefix="") -> int:
         return 0 if prefix else self.keys
+
+    def auth_enabled(self) -> bool:
+        return self.has_new_users
+
+    def auth_revision(self) -> int:
+        return 5
 
     def client(self):
         return contextlib.nullcontext(self)
@@ -98,6 +105,20 @@ def test_last_writes_come_from_the_archive_or_else_a_compared_backup(
 ):
     cluster.archiver_runs = archiver_runs
     assert (cluster.open().detail.revision, cluster.backups) == (20, backups)
+
+
+@pytest.mark.parametrize("stored", [10, 20])
+def test_changed_users_are_saved_in_a_backup(cluster, stored):
+    cluster.stored, cluster.has_new_users = stored, True
+    cluster.open({"time": "latest", "dry-run": True})
+    assert not cluster.backups
+    assert (cluster.open().warnings, cluster.backups) == (("doubt",), [True])
+
+
+def test_users_that_cannot_be_saved_are_named(cluster):
+    cluster.stored, cluster.has_new_users = 20, True
+    cluster.failure = errors.BackupError("the store is full")
+    assert "users and roles are lost: the store is full" in cluster.open().warnings[-1]
 
 
 def test_dry_run_stores_nothing(cluster):
