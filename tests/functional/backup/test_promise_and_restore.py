@@ -3,6 +3,7 @@
 import contextlib
 import os
 import re
+import shutil
 import subprocess
 import time
 import types
@@ -111,17 +112,22 @@ def test_hole_lowers_the_promise_until_a_backup_closes_it(
 
 
 def test_lower_retention_makes_room_on_a_full_store(tmp_path, member, full_disk):
-    subprocess.run(["mount", "-o", "remount,size=4m", full_disk], check=True, timeout=60)
+    def resize(size: int) -> None:
+        subprocess.run(["mount", "-o", f"remount,size={size}", full_disk], check=True, timeout=60)
+
+    resize(64 << 20)
     config = f"[disk]\ntype = alias\nremote = {full_disk}\n"
     remote = rclone.Remote(remote_settings.from_config("disk:backups", config))
     keeper_config.write_secrets(tmp_path, remote=remote.settings)
     unit = keeper_unit.Unit(member, tmp_path, retention="last=99", verify_every=0)
     with contextlib.closing(unit.keeper), member.client() as client:
         client.put("/large", os.urandom(900_000))
+        # A backup's size varies, because the database's free pages can hold copies of that value.
+        unit.until(lambda status: client.put("/key", "x") and status.folder.count >= 4)
+        resize(shutil.disk_usage(full_disk).used + 400_000)
         full = unit.until(
             lambda status: client.put("/key", "x") and "is full" in status.scheduler.error
         )
-        assert full.folder.count > 1
         unit.change(retention="last=1")
         status = unit.until(lambda status: status.backups.newest != full.backups.newest)
         assert (
