@@ -250,7 +250,7 @@ options:
     default: false
     description: |
       With standby-of, whether this application only rehearses a recovery. Its promotion never stops
-      the primary, and it takes no backups. It has no effect once there is a cluster.
+      the primary, and it takes no backups, whatever backup-interval is. Set it before promote.
   certificate-extra-sans:
     type: string
     default: ""

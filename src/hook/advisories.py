@@ -19,6 +19,7 @@ from cluster.model.advisory import Advisory, Topic
 from cluster.model.mode import Stage
 from etcd.faults import crashes
 from etcd.server import host
+from hook.backups import remotes
 from hook.certificates import cutoffs
 from hook.context import inheritance, option_advice
 from hook.standby import kept_export
@@ -110,18 +111,47 @@ def check_unit(node: Node, related: Collection[str]) -> Iterator[Advisory]:
             "It is easy to guess. Put a random one into the secret of backup-passphrase, and "
             "move this one to its field previous",
         )
-    if node.inherited and node.mode.stage is Stage.OWN_CLUSTER and node.settings.backup_interval:
-        command = inheritance.format_command(node.application, node.inherited)
-        yield Advisory(
-            Topic.INHERITED_OPTIONS,
-            "some options come from the export",
-            f"juju config does not show them, and cannot reset them, until you run `{command}`",
-        )
+    yield from check_inherited(node)
     if procfs.is_in_memory(node.root.path):
         yield Advisory(
             Topic.DATA_IN_MEMORY,
             "data is in memory, so a reboot erases it",
             "Add a unit whose data is on a disk, then remove this unit",
+        )
+
+
+def check_inherited(node: Node) -> Iterator[Advisory]:
+    """Yield the advisories of an application that was deployed with an export."""
+    if node.settings.drill:
+        return
+    config = f"juju config {node.application}"
+    remote = keeper_files.SECRETS.read().remote
+    exported = remotes.read_inherited(node.peers).passphrases
+    if remote and exported.current not in ("", remote.key) and remote.key in exported.keys:
+        is_standby = node.mode.stage is Stage.STANDBY
+        yield Advisory(
+            Topic.WEAK_PASSPHRASE,
+            "backup-passphrase has a passphrase that the primary has replaced",
+            f"To use the export's after a promotion, run `{config} --reset backup-passphrase`"
+            if is_standby
+            else "Put a new one into its secret",
+        )
+    if node.mode.stage is not Stage.OWN_CLUSTER:
+        return
+    if node.inherited.get(inheritance.INTERVAL) == "off":
+        # Setting the default, 1h, would change nothing.
+        yield Advisory(
+            Topic.INHERITED_OPTIONS,
+            "no backups are taken, although juju config shows an interval",
+            "That comes from a rehearsal, or from the export. For hourly backups, run "
+            f"`{config} backup-interval=60min`",
+        )
+    elif node.inherited and node.settings.backup_interval:
+        command = inheritance.format_command(node.application, node.inherited)
+        yield Advisory(
+            Topic.INHERITED_OPTIONS,
+            "some options come from the export",
+            f"juju config does not show them, and cannot reset them, until you run `{command}`",
         )
 
 

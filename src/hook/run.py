@@ -301,6 +301,7 @@ def configure_tools(charm: Charm, node: ObservedNode) -> list[BackupProblem]:
                 fencing.write_fence_config(node)
                 backup_manager.record_auth(node)
                 problems += backups.configure_keeper()
+            standby_unit.check_export(charm.model, node, backups)
         maintenance.instruct_keeper(node)
         admin_command.ensure(node.charm_dir, AdminConfig.from_node(node, node.members))
     except OSError as error:

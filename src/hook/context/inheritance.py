@@ -4,6 +4,9 @@ The leader of a standby records them in the peer relation (`hook.standby.inherit
 unit lays them under the operator's options. Juju does not say whether an option was set or only
 has its default. So an inherited value applies while the operator's is the default. After the
 promotion, it is forgotten once the operator has set the option.
+
+A drill inherits `backup-interval=off`. That holds whatever the operator sets, because a drill is
+often deployed with a copy of production's options.
 """
 
 from __future__ import annotations
@@ -19,6 +22,7 @@ from values.options import Raw
 KEY = "inherited-options"
 """Key in the application's state. Its value is a JSON object."""
 REMOTE, COPY, FOLDER = "backup-remote", "backup-copy-remote", "cluster-name"
+INTERVAL = "backup-interval"
 NOT_EXPORTED = (FOLDER, "standby-of", "drill", "take-over", "paused", classic_options.CHANNEL)
 """The options that say which application this is, or what it is doing now."""
 NOT_INHERITED = ("client-address", "etcd-source")
@@ -48,11 +52,14 @@ def select_applicable(inherited: Raw, given: Raw, *, has_relation: bool) -> Raw:
     overruled: set[str] = {REMOTE} if has_relation else {*_FOR_RELATION}
     if given.get(REMOTE) and given[REMOTE] != inherited.get(REMOTE, given[REMOTE]):
         overruled.add(COPY)  # The new remote may be that copy, because the first is lost.
-    return {
+    applicable = {
         name: value
         for name, value in inherited.items()
         if name in BY_NAME and name not in overruled and not _is_set(name, given)
     }
+    if given.get("drill") and inherited.get(INTERVAL) == "off":
+        applicable[INTERVAL] = "off"
+    return applicable
 
 
 def _is_set(name: str, given: Raw) -> bool:

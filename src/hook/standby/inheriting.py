@@ -16,7 +16,7 @@ import msgspec
 from backup.catalog import repository
 from hook.backups import remotes
 from hook.context import inheritance
-from hook.context.inheritance import COPY, FOLDER, REMOTE
+from hook.context.inheritance import COPY, FOLDER, INTERVAL, REMOTE
 
 if TYPE_CHECKING:
     from hook.context.unit import Node
@@ -51,7 +51,7 @@ def _select_options(peers: Peers, export: Export, *, is_drill: bool) -> Raw:
         options[FOLDER] = f"{_SUFFIX.sub('', export.folder)}-{suffix}"
     if is_drill:
         options.pop(COPY, None)
-        options["backup-interval"] = "off"
+        options[INTERVAL] = "off"
     return options
 
 
@@ -62,7 +62,7 @@ def list_lacking(node: Node, given: Raw, export: Export, *, has_relation: bool) 
     """
     wanted = inheritance.select_applicable(export.options, given, has_relation=has_relation)
     # A drill must not send clients to production's address, or take backups.
-    unwanted = ("client-address", "backup-interval", COPY) if node.settings.drill else ()
+    unwanted = ("client-address", INTERVAL, COPY) if node.settings.drill else ()
     return {
         name: value
         for name, value in wanted.items()

@@ -15,6 +15,8 @@ from backup import keeper_files
 from cluster.analysis import wording
 from cluster.model.advisory import Advisory, Topic
 from cluster.model.mode import Stage
+from hook.backups.manager import EXPORT_KEY
+from hook.context import inheritance
 from values import juju_run
 
 if TYPE_CHECKING:
@@ -35,23 +37,28 @@ class ExportContents(msgspec.Struct, frozen=True):
         places: a hash of the remotes' paths and of the folder.
         access: a hash of the remotes' addresses, credentials and CAs.
         ca_keys: see `Export.ca_keys`.
+        options: the names of the options that a new application inherits. Its operator can give
+            one another value, as the preview of `promote` suggests, but not its default.
     """
 
     passphrases: tuple[str, ...]
     places: str
     access: str
     ca_keys: tuple[str, ...]
+    options: tuple[str, ...] = ()
 
     @classmethod
     def from_export(cls, export: Export, remotes: Remotes) -> ExportContents:
         """Return the contents of an export with these remotes."""
         places = (export.folder, *(each.path for each in remotes.settings))
         access = sorted({(s.config, s.environment, s.ca, s.extra_ca) for s in remotes.settings})
+        left_out = (*inheritance.NOT_INHERITED, inheritance.REMOTE, inheritance.COPY)
         return cls(
             tuple(remotes.passphrases.keys),
             export.keys.digest(repr(places)),
             export.keys.digest(repr(access)),
             tuple(export.ca_keys),
+            tuple(name for name in export.options if name not in left_out),
         )
 
     def list_lacking(self, now: ExportContents) -> list[str]:
@@ -61,6 +68,7 @@ class ExportContents(msgspec.Struct, frozen=True):
             "remote or folder": now.places != self.places,
             "credentials for the remote": now.access != self.access,
             "client CA": not set(now.ca_keys) <= set(self.ca_keys),
+            **{f"value of {name}": name not in now.options for name in self.options},
         }
         return [name for name, has_changed in changes.items() if has_changed]
 
@@ -99,6 +107,8 @@ def _describe_problem(node: Node) -> str:
         return f"the export lacks the new {lacking}"
     if CONTENTS_KEY in state or not node.settings.backup_interval:
         return ""
+    if EXPORT_KEY in state:  # Nothing is known of its contents, so no later change would show.
+        return "the export is from an earlier release, and lacks the remote"
     if node.peers.role_record().primary:
         return "this cluster needs an export of its own"
     return "no export has the passphrase of the backups" if remote.is_encrypted else ""

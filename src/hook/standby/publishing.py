@@ -41,10 +41,15 @@ def read_remotes(backups: Backups) -> Remotes:
     return Remotes.from_settings(backups.remote().settings, copy.settings if copy else None)
 
 
-def write_update(
-    model: ops.Model, node: Node, folder: str, remotes: Remotes | None = None
-) -> None:
-    """On the leader of a primary, write the update, and check that the export would still do.
+def check_export(model: ops.Model, node: Node, folder: str, remotes: Remotes) -> None:
+    """On the leader of a primary, publish what the operator's export lacks."""
+    current = export.build(model, node, folder)
+    if current.keys:  # Otherwise Juju cannot find their secret now.
+        kept_export.compare(node.peers, kept_export.ExportContents.from_export(current, remotes))
+
+
+def write_update(model: ops.Model, node: Node, folder: str) -> None:
+    """On the leader of a primary, write the update.
 
     Raises:
         OSError: the file cannot be written.
@@ -52,8 +57,6 @@ def write_update(
     current = record_export(model, node, folder)
     if not current.keys:
         return  # Juju cannot find their secret now.
-    if remotes:
-        kept_export.compare(node.peers, kept_export.ExportContents.from_export(current, remotes))
     written = updates.parse(keeper_files.SECRETS.read().standby_update, current.keys)
     if not written or (written.sequence, written.export) != (
         current.sequence,

@@ -31,11 +31,10 @@ def configure(model: ops.Model, node: PreparedNode, backups: Backups) -> BackupP
         OSError: a file cannot be written.
     """
     # An application that is neither a primary nor a standby does not load their code.
-    if node.peers.is_leader() and node.peers.state().get(EXPORT_KEY):
+    if _leads_primary(node):
         from hook.standby import publishing
 
-        in_force = None if backups.refusal else publishing.read_remotes(backups)
-        publishing.write_update(model, node, backups.folder, in_force)
+        publishing.write_update(model, node, backups.folder)
     else:
         keeper_files.update(keeper_files.SECRETS, standby_update=b"")
     if node.runs("follow_primary"):
@@ -47,6 +46,21 @@ def configure(model: ops.Model, node: PreparedNode, backups: Backups) -> BackupP
     if _serves_restored_cluster(node):
         _remove_standby_files(backups)
     return None
+
+
+def check_export(model: ops.Model, node: Node, backups: Backups) -> None:
+    """On the leader of a primary, publish what the operator's export lacks.
+
+    Call this after a new remote has been tested. One that is refused needs no new export.
+    """
+    if _leads_primary(node) and not backups.refusal:
+        from hook.standby import publishing
+
+        publishing.check_export(model, node, backups.folder, publishing.read_remotes(backups))
+
+
+def _leads_primary(node: Node) -> bool:
+    return node.peers.is_leader() and bool(node.peers.state().get(EXPORT_KEY))
 
 
 def _forget_overruled_options(node: Node) -> None:

@@ -14,8 +14,10 @@ from backup import keeper_files
 from backup.remote import selection, settings
 from backup.remote.selection import Choice, RemoteState
 from backup.standby import updates
+from cluster.model.advisory import Advisory, Topic
 from cluster.model.generation import Generation, Source
 from commands.roles import export_credentials
+from hook import advisories
 from hook.backups import remotes
 from hook.backups.manager import Backups
 from hook.backups.remotes import Remotes
@@ -81,8 +83,12 @@ class Site(standby_app.Application):
     def advice(self) -> str:
         keeper_files.update(keeper_files.SECRETS, remote=self.first.settings)
         if self.peers.state().get(kept_export.CONTENTS_KEY):
-            publishing.write_update(self.model, self.node, standby_app.FOLDER, self.remotes)
+            publishing.check_export(self.model, self.node, standby_app.FOLDER, self.remotes)
         return kept_export.advise(self.node).message
+
+    def list_inherited_advice(self) -> list[Advisory]:
+        keeper_files.update(keeper_files.SECRETS, remote=self.first.settings)
+        return list(advisories.check_inherited(self.node))
 
 
 @pytest.fixture
@@ -153,6 +159,42 @@ def test_drill_takes_no_backups(primary, heir):
     assert (drill.node.settings.backup_interval, drill.second) == (0, selection.OFF)
 
 
+def test_drill_with_the_options_of_production_takes_no_backups(primary, heir):
+    drill = heir(primary.save(), is_drill=True)
+    options = {"backup-interval": "30min", "cluster-name": "production"}
+    assert not drill.configure(options | {"drill": True}).node.settings.backup_interval
+    assert drill.configure(options).node.settings.backup_interval == 1800
+
+
+def test_former_drill_says_that_it_takes_no_backups(primary, heir):
+    drill = heir(primary.save(), is_drill=True)
+    drill.peers.generation = primary.peers.generation
+    assert not drill.configure({"drill": True}).list_inherited_advice()
+    (advice,) = drill.configure({}).list_inherited_advice()
+    name, value = advice.detail.rstrip("`").split()[-1].split("=")
+    assert drill.configure({name: value}).node.settings.backup_interval == 3600
+
+
+@pytest.mark.parametrize(
+    ("own", "is_replaced"),
+    [(PASSPHRASE, True), ("the second passphrase", False), ("a passphrase of its own", False)],
+)
+def test_passphrase_that_the_primary_has_replaced_is_reported(primary, heir, own, is_replaced):
+    secret = {"passphrase": "the second passphrase", "previous": PASSPHRASE}
+    standby = heir(primary.configure(PRODUCTION | {"backup-passphrase": secret}).save())
+    found = standby.configure({"backup-passphrase": {"passphrase": own}}).list_inherited_advice()
+    assert any(each.topic is Topic.WEAK_PASSPHRASE for each in found) == is_replaced
+
+
+def test_export_of_an_earlier_release_is_reported_without_a_passphrase(primary):
+    primary.configure(PRODUCTION | {"backup-passphrase": {"passphrase": "off"}})
+    assert primary.advice() == ""
+    primary.current()  # An earlier release recorded only this.
+    assert "earlier release" in primary.advice()
+    primary.save()
+    assert primary.advice() == ""
+
+
 def test_export_of_an_earlier_release_changes_no_option(primary, heir):
     new = heir(replace(primary.save(), options={}, remotes=None))
     assert (new.node.inherited, new.first) == ({}, selection.OFF)
@@ -182,6 +224,7 @@ def test_secrets_stay_out_of_updates_and_databags(primary, heir):
     [
         ({"backup-passphrase": {"passphrase": "a new passphrase"}}, "passphrase"),
         ({"backup-remote": "store:other"}, "remote or folder"),
+        ({"quota-backend-bytes": DEFAULTS["quota-backend-bytes"]}, "value of quota"),
         ({"rclone-config": {"rclone-conf": STORE.format("new") + FAR}}, "credentials"),
     ],
 )
@@ -203,7 +246,8 @@ def test_new_client_ca_outdates_the_export(primary, tmp_path):
 def test_ordinary_changes_need_no_export(primary):
     primary.save()
     primary.issue("shop")
-    assert primary.configure(PRODUCTION | {"backup-bandwidth": 100}).advice() == ""
+    changes = {"backup-bandwidth": 100, "quota-backend-bytes": 1 << 35, "client-address": ""}
+    assert primary.configure(PRODUCTION | changes).advice() == ""
 
 
 def test_only_off_stops_encrypting(tmp_path):
