@@ -50,3 +50,12 @@ def use(juju: jubilant.Juju, address: str, app: str = "etcd", port: int = PORT) 
     secret = juju.add_secret(f"rclone-{app}-{port}", {"rclone-conf": config})
     juju.grant_secret(secret, app)
     juju.config(app, {"rclone-config": str(secret), "backup-remote": "vault:backups"})
+
+
+def delete(juju: jubilant.Juju, name: str) -> None:
+    """Delete an object of the bucket. The server caches its folders, so this goes through it."""
+    juju.ssh(
+        "0",
+        "/tmp/rclone --s3-provider Other --s3-access-key-id ACCESSKEY --s3-secret-access-key "
+        f"SECRETKEY --s3-endpoint http://127.0.0.1:{PORT} deletefile :s3:backups/{name}",
+    )

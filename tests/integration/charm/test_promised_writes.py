@@ -8,6 +8,7 @@ import bucket
 import pytest
 import stored_backups
 from cluster_under_test import Cluster, eventually
+from protection import read_risk
 from stored_backups import STORE
 
 pytestmark = [pytest.mark.slow, pytest.mark.minijuju, pytest.mark.timeout(1200)]
@@ -15,11 +16,6 @@ pytestmark = [pytest.mark.slow, pytest.mark.minijuju, pytest.mark.timeout(1200)]
 FOLDER = f"{bucket.FOLDER}/promise"
 KEEPER = "/var/lib/etcd-keeper"
 VALUE = "a-value-that-no-other-key-has"
-# The server caches its folders, so objects are deleted through it.
-RCLONE = (
-    "/tmp/rclone --s3-provider Other --s3-access-key-id ACCESSKEY --s3-secret-access-key "
-    f"SECRETKEY --s3-endpoint http://127.0.0.1:{bucket.PORT}"
-)
 
 
 @pytest.fixture(scope="module")
@@ -60,11 +56,6 @@ def write(cluster: Cluster, key: str) -> str:
     return f"promise/archive/{eventually(find)}"
 
 
-def read_risk(cluster: Cluster, unit: str) -> str:
-    lines = cluster.shell(unit, "etcd-admin health", ok=False).splitlines()
-    return next(each for each in lines if each.startswith("at risk"))
-
-
 def read_seconds(cluster: Cluster, unit: str) -> int:
     found = re.search(r"at most the last (\d+) (s|min) of writes$", read_risk(cluster, unit))
     assert found
@@ -83,7 +74,7 @@ def test_lost_segment_is_reported_until_a_backup_closes_the_hole(cluster: Cluste
     snapshots = f"{FOLDER}/snapshots"
     cluster.shell(STORE, f"mount --bind -o ro {snapshots} {snapshots}")
     try:
-        cluster.shell(STORE, f"{RCLONE} deletefile :s3:backups/{lost}")
+        bucket.delete(cluster.juju, lost)
         for unit in (other, archiver):
             at_least = time.monotonic() - written
             assert read_seconds(cluster, unit) >= at_least
