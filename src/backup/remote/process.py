@@ -51,8 +51,7 @@ _DEFAULTS = {
     # After an upload, rclone sends `HEAD ?versionId=`. Cloudflare R2 responds with 501, and a
     # versioned bucket with 403 unless its policy grants s3:GetObjectVersion. The charm needs no
     # such check: it compares sizes in the listing, and verifies the SHA-256 of what it reads.
-    # Before an upload, rclone tries to create the bucket, and fails if that is denied. `Remote`
-    # lets it do so only once the bucket has turned out to be missing.
+    # Before an upload, rclone tries to create the bucket, and fails if that is denied.
     # To store the MD5 of a large file, rclone would read and encrypt it twice.
     "s3": {"no_head": "true", "no_check_bucket": "true", "disable_checksum": "true"},
     # rclone detects the server's shell and hash commands, then tries to save them to its

@@ -148,7 +148,9 @@ class Remote(Objects):
         try:
             self.put_bytes(name, content)
         except RemoteError as error:
-            if error.kind is not error_map.Kind.NOT_FOUND or not self.location.startswith("s3:"):
+            # An S3 provider may leave it to the charm to create the bucket. A missing bucket in
+            # an option is more likely a typo, and a new one would lack the operator's lock.
+            if error.kind is not error_map.Kind.NOT_FOUND or not self.settings.is_related:
                 raise
             self._run(["mkdir", _CREATE_BUCKET, self.location.partition("/")[0]])
             self.put_bytes(name, content)
@@ -350,22 +352,12 @@ class Remote(Objects):
     def _upload(self, descriptor: int, name: str, key: str, run: _Run) -> None:
         """Call `run` with the command that uploads rclone's file descriptor as an object.
 
-        The second argument of `run` is the `target` for `_run`. A missing S3 bucket is created,
-        unless the configuration sets `no_check_bucket`.
+        The second argument of `run` is the `target` for `_run`.
         """
         with self._upload_name(name, key) as upload_name:
             folder, _, leaf = encryption.crypt_name(upload_name, key).rpartition("/")
-            target = self._path(folder)
             destination = f"{encryption.WRITER}:{leaf}" if key else self._path(upload_name)
-            command = [*_UPLOAD, remote_process.fd_path(descriptor), destination]
-            try:
-                run(command, target)
-            except RemoteError as error:
-                store = self.settings.store_options
-                may_create = store.get("type") == "s3" and "no_check_bucket" not in store
-                if error.kind is not error_map.Kind.NOT_FOUND or not may_create:
-                    raise
-                run([*command, _CREATE_BUCKET], target)
+            run([*_UPLOAD, remote_process.fd_path(descriptor), destination], self._path(folder))
 
     @contextlib.contextmanager
     def _upload_name(self, name: str, key: str) -> Generator[str]:

@@ -102,6 +102,11 @@ class RemoteSettings(records.Redacted, frozen=True):
         return hashlib.sha256(f"{others}{keys}".encode()).hexdigest()[:16]
 
     @property
+    def is_related(self) -> bool:
+        """Whether these settings have the form that `from_s3` gives to those of the relation."""
+        return self.path.startswith("s3:") and "disable_checksum" in self.store_options
+
+    @property
     def sections(self) -> config_text.Sections:
         """The options of each remote in `config`."""
         return _read_sections(self.config)

@@ -286,7 +286,7 @@ def _claim(catalog: Catalog, copies: Assessment) -> Listing:
     required = not copies.is_claimed  # Otherwise the file is only out of date.
     try:
         if required:
-            catalog.remote.check()  # this creates the bucket if it is missing
+            catalog.remote.check()
         catalog.write_owner(owner)
     except RemoteError as error:
         if required or not error.protected:

@@ -118,7 +118,7 @@ def test_get_rejects_an_oversized_object(any_remote, tmp_path):
     assert not (tmp_path / "down").exists()
 
 
-def test_check_creates_a_missing_bucket(s3_server):
+def test_check_creates_the_missing_bucket_of_the_relation(s3_server):
     missing = rclone.Remote(parts.s3_settings("made-by-check", s3_server.port, s3_server.ca))
     missing.check()
     missing.put_bytes("a", b"b")

@@ -75,11 +75,21 @@ def test_upload_needs_no_permission_to_create_buckets(odd, bucket, s3_server):
     assert (s3_server.folder / bucket / "a").read_bytes() == b"data"
 
 
-@pytest.mark.parametrize("path", ["store:{}", "wrapped:"])
-def test_missing_bucket_is_created(odd, bucket_name, s3_server, tmp_path, path):
-    wrapper = f"[wrapped]\ntype = alias\nremote = store:{bucket_name}\n"
-    (tmp_path / "file").write_bytes(b"data")
-    connect(odd, path.format(bucket_name), KEYS + wrapper).put(tmp_path / "file", "a")
+@pytest.mark.parametrize("name", ["store", "s3"])
+def test_mistyped_bucket_is_not_created_and_does_not_look_empty(odd, bucket_name, s3_server, name):
+    made = connect(odd, f"store:{bucket_name}/etcd", KEYS).settings
+    config = made.config.replace("[store]", f"[{name}]")
+    remote = rclone.Remote(replace(made, config=config, path=f"{name}:{bucket_name}/etcd"))
+    for attempt in (remote.check, remote.check_visible):
+        with pytest.raises(RemoteError, match="no such bucket"):
+            attempt()
+    assert not (s3_server.folder / bucket_name).exists()
+
+
+def test_rclone_creates_the_bucket_if_its_configuration_asks_for_that(odd, bucket_name, s3_server):
+    connect(odd, f"store:{bucket_name}", f"{KEYS}no_check_bucket = false\n").put_bytes(
+        "a", b"data"
+    )
     assert (s3_server.folder / bucket_name / "a").read_bytes() == b"data"
 
 

@@ -22,7 +22,7 @@ endpoint = http://{address}:{port}
 
 
 def serve(juju: jubilant.Juju) -> tuple[str, str]:
-    """Add a machine that serves the bucket `backups`, and return its ID and address.
+    """Add a machine that serves the buckets `backups` and `copies`, and return its ID and address.
 
     The server stands in for an external service, so it runs at a lower priority than etcd.
     """
@@ -37,7 +37,7 @@ def serve(juju: jubilant.Juju) -> tuple[str, str]:
     juju.scp(rclone, f"{machine}:/tmp/rclone")
     juju.ssh(
         machine,
-        f"sudo mkdir -p {FOLDER} && sudo systemd-run --quiet --unit=s3 -p Nice=19 "
+        f"sudo mkdir -p {FOLDER} {ROOT}/copies && sudo systemd-run --quiet --unit=s3 -p Nice=19 "
         "/tmp/rclone serve s3 "
         f"--auth-key ACCESSKEY,SECRETKEY --addr :{PORT} {ROOT}",
     )

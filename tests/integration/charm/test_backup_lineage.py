@@ -131,7 +131,6 @@ def test_gap_in_the_archive_is_closed_after_a_reboot(cluster):
 
 
 def test_two_remotes_never_mix_two_histories(cluster):
-    cluster.shell(STORE, f"mkdir -p {COPIES}")
     folder, unit = archive_into(cluster, "fork", "vault:copies"), cluster.leader()
     copies = f"{COPIES}/fork"
     cluster.juju.exec(f"{STOP}; tar -C / -cf /root/disk.tar {STATE}; {START}", unit=unit)

@@ -20,7 +20,7 @@ MISTAKES = {
     "extra-settings": "max-learners=0",
     "election-timeout": 100,
     "cluster-name": "pro duction",
-    "backup-remote": "vault:elsewhere",
+    "backup-remote": "vault:copies",
 }
 
 
