@@ -425,7 +425,7 @@ REASONS: Mapping[str, Reason] = {
             "The newest backup failed verification: …",
             "Expired backups cannot be deleted: …",
             "The archive of changes is …",
-            "The secret rclone-config cannot be read: …",
+            "The secret in rclone-config cannot be read…",
             "The secret backup-passphrase …",
             "Two s3-credentials relations exist. …",
             "The data of the s3-credentials relation cannot be read",

@@ -461,6 +461,7 @@ class Inputs(msgspec.Struct, frozen=True):
         checked_remote: the fingerprint of the remote that last passed a write, read and delete.
         useless_remote: the fingerprint and the folder of a new remote that failed that test, and
             has no backups that could be read. Commands then use the previous remote.
+        awaits_remote: a remote is configured, but cannot be used, and there is no previous one.
     """
 
     mode: Mode
@@ -473,6 +474,7 @@ class Inputs(msgspec.Struct, frozen=True):
     auth_recorded: bool = False
     checked_remote: str = ""
     useless_remote: str = ""
+    awaits_remote: bool = False
 
     @property
     def config(self) -> Config:

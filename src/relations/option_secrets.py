@@ -15,3 +15,8 @@ def read(model: ops.Model, options: Mapping[str, object], option: str) -> Mappin
         return model.get_secret(id=str(uri)).get_content(refresh=True)
     except (ops.SecretNotFoundError, ops.ModelError):
         return {}
+
+
+def grant_command(options: Mapping[str, object], option: str, application: str) -> str:
+    """Return the command that lets the application read an option's secret."""
+    return f"juju grant-secret {options[option]} {application}"

@@ -37,6 +37,13 @@ class Choice(msgspec.Struct, frozen=True):
 
 
 OFF = Choice(RemoteState.OFF)
+NO_CONFIG = Choice(
+    RemoteState.UNREADABLE,
+    message="The secret in rclone-config cannot be read, or has no field rclone-conf",
+)
+NO_PASSPHRASE = Choice(
+    RemoteState.UNREADABLE, message=f"The secret in {encryption.OPTION} cannot be read"
+)
 NOT_COPIED = "Backups are not copied: "
 
 
@@ -92,10 +99,7 @@ def encrypt(
         else:
             return [_with_passphrases(each, passphrases) for each in choices]
     else:
-        failure = Choice(
-            RemoteState.UNREADABLE,
-            message=f"The secret {encryption.OPTION} cannot be read: grant it to this application",
-        )
+        failure = NO_PASSPHRASE
     return [failure if each.settings else each for each in choices]
 
 
@@ -156,11 +160,7 @@ def _select(related: Choice, path: str, config: str | None, environment: str, ca
             "the s3-credentials relation",
         )
     if config == "":
-        return Choice(
-            RemoteState.UNREADABLE,
-            message="The secret rclone-config cannot be read: grant it to this application, and "
-            "check that it has the field rclone-conf",
-        )
+        return NO_CONFIG
     try:
         settings = remote_settings.from_config(path, config or "", environment, ca)
     except RemoteError as error:

@@ -242,10 +242,10 @@ def describe_wait(
             f"{waiting}: related applications get one minute to load the new CA first. Restart "
             "clients that read their CA only at start"
         )
-    reissue = juju_run.quoted(application, "generate-client-certificates")
+    listed = juju_run.quoted(application, "list-client-certificates")
     return (
         f"{waiting}: the new CA is missing from {count} issued client "
-        f"bundle{'s' if count > 1 else ''}. Reissue with {reissue}, "
+        f"bundle{'s' if count > 1 else ''}. Find their names with {listed}, issue them again, "
         f"restart the clients, then run {finish}. Otherwise the "
         "charm switches when authority-overlap has passed"
     )

@@ -52,7 +52,7 @@ _DETAILS = ("healthy", "consistency", "version")
 """The details that an action returns as results of their own. `format=json` has all of them."""
 _RECENT_DAYS = 7
 _NO_REMOTE = "No remote is configured"
-_UNTESTED_REMOTE = "the remote has not passed its test"
+_UNUSABLE_REMOTE = "the remote or its passphrase cannot be used yet"
 
 
 @registry.command("health", "endpoint health")
@@ -205,12 +205,14 @@ def _describe_backups(
     now = time.time()
     text = keeper_files.unresponsive_message(now) or status.summary(now)
     local = describe_local_snapshots(config, status, now) if config else ""
-    if config and not config.storage.remote and _has_untested_remote():
-        text = f"No backups are taken, because {_UNTESTED_REMOTE}"
+    if config and not config.storage.remote and _has_unusable_remote():
+        text = f"No backups are taken, because {_UNUSABLE_REMOTE}"
     elif config and local and config.off:
         text = "Scheduled backups to the remote are off" if config.storage.remote else _NO_REMOTE
     lines = [text]
     archiver = archiver_status.FILE.read()
+    if current.promise:  # After a reboot, another unit may have uploaded what this one has not.
+        archiver = structs.replace(archiver, stored=max(archiver.stored, current.promise.revision))
     if archiver.error or not current.problem:  # Otherwise it would vouch for an unchecked remote.
         lines.append(archiver.summary(now, status))
     if current.unread:
@@ -226,7 +228,7 @@ def _describe_backups(
 def _describe_risk(config: keeper_files.Config | None, current: CurrentStatus) -> str:
     """Return which writes a restore from the remote would lack."""
     if config is None or not config.storage.remote:
-        why = _UNTESTED_REMOTE if _has_untested_remote() else "there is no remote for backups"
+        why = _UNUSABLE_REMOTE if _has_unusable_remote() else "there is no remote for backups"
         return f"all data, because {why}"
     if config.off:
         return "all writes since the last create-backup, because scheduled backups are off"
@@ -251,9 +253,9 @@ def _format_bound(seconds: int) -> str:
     return listing.format_duration(math.ceil(seconds / size) * size)
 
 
-def _has_untested_remote() -> bool:
+def _has_unusable_remote() -> bool:
     """Return whether a remote is configured, but the keeper does not use it yet."""
-    return keeper_files.SECRETS.read().chosen is not None
+    return keeper_files.INPUTS.read().awaits_remote
 
 
 def _describe_remotes() -> str:
@@ -343,5 +345,5 @@ def describe_local_snapshots(
         text += ". No more are taken"
     elif status.snapshots.local_error:
         text += f". The last attempt failed: {status.snapshots.local_error}"
-    advice = "" if config.storage.remote or _has_untested_remote() else ", so set up a remote"
+    advice = "" if config.storage.remote or _has_unusable_remote() else ", so set up a remote"
     return f"{text}. They do not survive the loss of the machines{advice}"

@@ -141,8 +141,9 @@ class Backups:
         self.node.root.reclaim_ownership()  # See `keeper.disk_watch`.
         publish_snapshots(self.node)
         scrapers = b"".join(operator_clients.scraper_certificates(self.node).values())
-        keeper_files.update(keeper_files.INPUTS, scrapers=scrapers.decode())
         settings, problem = self._choose_keeper_remote()
+        awaits = settings is None and not self.is_off
+        keeper_files.update(keeper_files.INPUTS, scrapers=scrapers.decode(), awaits_remote=awaits)
         is_previous = problem is not None and settings is not None
         folder = self._read_previous_folder() if is_previous else self._folder
         if settings:
@@ -178,6 +179,8 @@ class Backups:
         if is_failing:
             return "The previous remote fails too"
         lacks_encryption = self.node.options.get(encryption.OPTION) and not previous.is_encrypted
+        if previous.key and _differs_only_in_passphrase(previous, self._chosen.settings):
+            return "Backups still use the previous passphrase"
         how = ", in clear text" if lacks_encryption else ""
         return f"Backups still go to the previous remote{how}"
 
@@ -271,7 +274,8 @@ class Backups:
             is_useless = is_slip or (is_new and (error.transient or catalog.read_owner() is None))
             name = self._name(settings) if is_useless else ""
             keeper_files.update(keeper_files.INPUTS, useless_remote=name)
-            subject = "The new remote failed" if is_new else "Backups are not running"
+            changed = "passphrase" if _differs_only_in_passphrase(before, settings) else "remote"
+            subject = f"The new {changed} failed" if is_new else "Backups are not running"
             return before, BackupProblem(f"{subject}: {error}", transient=error.transient)
         keeper_files.update(keeper_files.INPUTS, useless_remote="")
         return settings, None
@@ -484,6 +488,10 @@ def _describe_monitoring(node: Node) -> keeper_files.Monitoring:
         certificates={name: end for name, (_, end) in dates.items()},
         certificates_from={name: begin for name, (begin, _) in dates.items()},
     )
+
+
+def _differs_only_in_passphrase(old: RemoteSettings | None, new: RemoteSettings | None) -> bool:
+    return bool(old and new and structs.replace(old, passphrases=new.passphrases) == new)
 
 
 def _describe_slip(settings: RemoteSettings) -> str:

@@ -81,7 +81,7 @@ def choose(model: ops.Model, node: Node, related: Choice) -> tuple[Choice, Choic
     """Return the primary and the secondary remote. `related` is that of the S3 relation."""
     settings = node.settings
     inherited = read_inherited(node.peers)
-    given = option_secrets.read(model, node.options, "rclone-config")
+    given = configured = option_secrets.read(model, node.options, "rclone-config")
     first = _choose_one(node, related, settings.backup_remote, given, inherited)
     path = settings.backup_copy_remote
     # A secret with a new key for the primary remote need not repeat an inherited second one.
@@ -99,6 +99,15 @@ def choose(model: ops.Model, node: Node, related: Choice) -> tuple[Choice, Choic
         fallback = encryption.NONE.with_previous(fallback)
     stored = keeper_files.SECRETS.read().remote if secret else None
     first, second = selection.encrypt((first, second), secret, stored, fallback)
+
+    for failure, option, fields in (
+        (selection.NO_CONFIG, "rclone-config", configured),
+        (selection.NO_PASSPHRASE, encryption.OPTION, secret),
+    ):
+        if fields == {}:
+            grant = option_secrets.grant_command(node.options, option, node.application)
+            advised = structs.replace(failure, message=f"{failure.message}. Run `{grant}`")
+            first, second = (advised if each == failure else each for each in (first, second))
 
     refused = settings.list_problems(*REMOTE.names)
     if refused and (first != selection.OFF or node.options.get("backup-remote")):

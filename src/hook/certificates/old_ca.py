@@ -173,7 +173,7 @@ def _read_secret(model: ops.Model, node: Node) -> tuple[OldCredentials | None, s
             "certificates endpoint with the old cluster's CA"
         )
     if not (content := option_secrets.read(model, node.options, OPTION)):
-        grant = f"juju grant-secret {uri} {node.application}"
+        grant = option_secrets.grant_command(node.options, OPTION, node.application)
         return None, f"The secret in {OPTION} cannot be read. Run `{grant}`"
     try:
         given = old_credentials.parse(content)

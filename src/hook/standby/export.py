@@ -208,7 +208,7 @@ def read(model: ops.Model, node: Node) -> Export:
             "again, or remove this application"
         )
     if not (content := option_secrets.read(model, node.options, OPTION)):
-        grant = f"juju grant-secret {uri} {node.application}"
+        grant = option_secrets.grant_command(node.options, OPTION, node.application)
         raise NotGrantedError(f"the secret in {OPTION} cannot be read. Run `{grant}`")
     try:
         found = Export.from_text("\n".join(content.values()))

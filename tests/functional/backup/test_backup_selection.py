@@ -138,6 +138,24 @@ def test_failing_first_remote_is_not_used(unit, fails):
     assert unit.remote is None and unit.config.connection.endpoints == unit.endpoints
 
 
+def test_remote_is_awaited_only_while_a_configured_one_cannot_be_used(unit, works, fails):
+    steps = ((selection.OFF, False), (selection.NO_PASSPHRASE, True), (fails, True))
+    for chosen, is_awaited in (*steps, (works, False), (selection.NO_PASSPHRASE, False)):
+        unit.configure(chosen)
+        assert keeper_files.INPUTS.read().awaits_remote is is_awaited
+
+
+def test_refused_passphrase_is_not_called_a_new_remote(unit, works):
+    def encrypt(passphrase):
+        return selection.encrypt((works, selection.OFF), {"passphrase": passphrase})[0]
+
+    assert unit.configure(encrypt("the first passphrase")) is None
+    Catalog(rclone.Remote(unit.remote), "here").write_owner(FolderOwner("a", "m", "u", "1", "t"))
+    message = unit.configure(encrypt("the second passphrase")).message
+    assert message.startswith("The new passphrase failed")
+    assert message.endswith("Backups still use the previous passphrase")
+
+
 def test_current_remote_is_kept_after_a_failed_check(unit, fails):
     keeper_files.update(keeper_files.SECRETS, remote=fails.settings)
     problem = unit.configure(fails)

@@ -137,7 +137,7 @@ NEAR = alone("near:etcd")
             "backup-copy-remote uses the remote gone",
         ),
         (NEAR, "far", RCLONE, "backup-copy-remote 'far' must have the form name:path"),
-        (NEAR, "far:etcd", "", "the secret rclone-config cannot be read"),
+        (NEAR, "far:etcd", "", "the secret in rclone-config cannot be read"),
         (NEAR, "near:etcd", RCLONE, "backup-copy-remote is the same"),
         (selection.OFF, "far:etcd", RCLONE, "no primary remote is configured"),
     ],

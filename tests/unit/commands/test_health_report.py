@@ -12,7 +12,6 @@ from backup.admin import current_status
 from backup.admin.current_status import CurrentStatus
 from backup.archiver_status import ArchiverStatus
 from backup.continuity.promise import Promise
-from backup.remote.settings import RemoteSettings
 from cluster.analysis.memory import Memory
 from cluster.model.advisory import Advisory, Topic
 from cluster.model.mode import Mode, Stage
@@ -161,10 +160,23 @@ def test_risk_comes_from_the_remote_and_not_from_the_archiver(
     assert ("has every change" in text) == ("problem" not in current)
 
 
-def test_remote_that_fails_its_first_test_is_not_called_absent(check):
-    keeper_files.update(keeper_files.SECRETS, chosen=RemoteSettings(config="", path="/share"))
+def test_archive_is_not_behind_if_the_remote_has_the_changes(check, monkeypatch, tmp_path):
+    monkeypatch.setattr(time, "time", lambda: NOW)
+    config = keeper_config.build(folder=tmp_path, remote="r", interval=60.0)
+    keeper_files.update(keeper_files.INPUTS, optional_config=config)
+    status = keeper_config.healthy_status(NOW)
+    before_reboot = ArchiverStatus(at=NOW, head=115, stored=100, stored_until=NOW)
+    state_files.store(monkeypatch, tmp_path, archiver_status.FILE, before_reboot)
+    for revision, words in ((130, "has every change"), (110, "is 5 revisions behind")):
+        found = CurrentStatus(status, Promise(revision, NOW))
+        monkeypatch.setattr(current_status, "read", lambda *_, found=found: found)
+        assert f"the archive {words}" in check(replace(HEALTHY, quorum=False)).results["backups"]
+
+
+def test_remote_that_cannot_be_used_yet_is_not_called_absent(check):
+    keeper_files.update(keeper_files.INPUTS, awaits_remote=True)
     text = str(check(HEALTHY).results).lower()
-    assert "has not passed its test" in text
+    assert "cannot be used yet" in text
     assert "no remote" not in text and "set up a remote" not in text
 
 

@@ -118,6 +118,13 @@ def test_export_alone_gives_the_remotes_and_options(primary, heir):
     assert not new.node.settings.problems
 
 
+@pytest.mark.parametrize("option", ["rclone-config", "backup-passphrase"])
+def test_secret_that_was_not_granted_comes_with_the_command_that_grants_it(primary, option):
+    primary.configure(PRODUCTION | {option: {}})
+    grant = f"`juju grant-secret {option} {primary.node.application}`"
+    assert primary.first.settings is None and primary.first.message.endswith(grant)
+
+
 def test_defaults_are_not_exported(primary):
     assert primary.configure({"paused": True}).current().options == {}
 

@@ -286,7 +286,7 @@ def test_finish_rotation_skips_the_overlap():
     related(world, "easyrsa", 3600)
     assert world.presented() == {OURS}
     reported = migration.describe_wait("easyrsa", world.tracked, world.context(), "etcd")
-    assert "`juju run etcd/leader generate-client-certificates`" in reported
+    assert "`juju run etcd/leader list-client-certificates`" in reported
     assert "`juju run etcd/leader finish-rotation`" in reported
     world.people.clear()  # The status has warned of these clients.
     world.overlap = rotation_record.Overlap(DAY, ended=world.now)

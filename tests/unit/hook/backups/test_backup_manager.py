@@ -269,10 +269,10 @@ def test_secondary_is_used_if_it_has_backup(tmp_path, monkeypatch, copied):
 
 
 def test_unreadable_secret_keeps_secondary_remote(tmp_path, monkeypatch):
-    told: list[object] = []
+    configured: list[object] = []
     monkeypatch.setattr(Backups, "_keeper_config", lambda *_: keeper_config.build())
     monkeypatch.setattr(related_remote.FILE, "path", tmp_path / "related")
-    monkeypatch.setattr(systemd_unit, "ensure", lambda *given: told.append(given[-1]))
+    monkeypatch.setattr(systemd_unit, "ensure", lambda *given: configured.append(given[-1]))
     before = remote_settings.from_config("far:etcd", "[far]\ntype = sftp\n")
     keeper_files.update(
         keeper_files.SECRETS, copy=before, remote=remote_settings.from_config("/near", "")
@@ -282,14 +282,14 @@ def test_unreadable_secret_keeps_secondary_remote(tmp_path, monkeypatch):
         second = selection.choose(selection.OFF, path, "")
         copy = selection.choose_copy(first, second)
         Backups(fake_unit.create(tmp_path), first, "here", copy).configure_keeper()
-    assert told == [before, None]
+    assert configured == [before, None]
 
 
 @pytest.mark.parametrize(
     ("path", "config", "said", "again"),
     [
         ("vualt:etcd", "[vault]\ntype = sftp\n", "no section [vualt]", False),
-        ("vault:etcd", "", "The secret rclone-config cannot be read", True),
+        ("vault:etcd", "", "The secret in rclone-config cannot be read", True),
         ("vault:other", "[vault]\ntype = sftp\n", "refused", False),
         ("vault:other", "[vault]\ntype = sftp\n", "no answer", True),
     ],
@@ -299,10 +299,10 @@ def test_previous_remote_is_kept_if_new_one_is_unusable(
     tmp_path, monkeypatch, path: str, config: str, said: str, again: bool
 ):
     """Backups continue, and only a transient error is retried every minute."""
-    told: list[object] = []
+    configured: list[object] = []
     monkeypatch.setattr(related_remote.FILE, "path", tmp_path / "related")
     monkeypatch.setattr(Backups, "_keeper_config", lambda *_: keeper_config.build())
-    monkeypatch.setattr(systemd_unit, "ensure", lambda *given: told.append(given[2]))
+    monkeypatch.setattr(systemd_unit, "ensure", lambda *given: configured.append(given[2]))
     before = remote_settings.from_config("vault:etcd", "[vault]\ntype = sftp\n")
     keeper_files.update(keeper_files.SECRETS, remote=before)
     kind = error_map.Kind.TIMEOUT if again else error_map.Kind.CREDENTIALS
@@ -317,5 +317,5 @@ def test_previous_remote_is_kept_if_new_one_is_unusable(
     (problem,) = backups.configure_keeper()
     assert backups.remote().settings == before
     assert said in problem.message
-    assert told == [before]
+    assert configured == [before]
     assert problem.transient is again
