@@ -172,11 +172,6 @@ def shorten(
 def latest(
     certificates: Iterable[IssuedCertificate], now: float = 0.0
 ) -> tuple[IssuedCertificate, ...]:
-    """Return the unexpired certificates without duplicates, newest first.
-
-    An earlier charm revision drops `access` or `key_type` when it copies an entry. So if a
-    certificate has two entries, the entry that still has them is kept.
-    """
-    ordered = sorted(certificates, key=lambda each: (each.access != FULL_ACCESS, each.key_type))
-    unique = {each.serial: each for each in ordered if each.expires_at > now}
+    """Return the unexpired certificates, newest first. Of duplicates, the last one is kept."""
+    unique = {each.serial: each for each in certificates if each.expires_at > now}
     return tuple(sorted(unique.values(), key=lambda each: (-each.issued_at, each.serial)))

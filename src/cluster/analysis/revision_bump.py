@@ -55,11 +55,5 @@ def first_revision_from_view(view: View, *, backups: int = 0) -> int:
 
 
 def highest_known(record: Generation | None) -> int:
-    """Return the highest revision at which any restored store has started so far.
-
-    `SourceDetail.first_revision` holds this revision. Older versions of the charm recorded it as
-    the sum of `SourceDetail.revision` and `SourceDetail.bump` instead.
-    """
-    if record is None:
-        return 0
-    return max(record.detail.first_revision, record.detail.revision + record.detail.bump)
+    """Return the highest revision at which any restored store has started so far."""
+    return record.detail.first_revision if record else 0

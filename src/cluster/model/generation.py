@@ -101,8 +101,6 @@ class SourceDetail(msgspec.Struct, frozen=True, kw_only=True):
         revision: the data's revision before it is restored.
         first_revision: the revision at which the new store starts. A rollback keeps the value of
             the failed restore.
-        bump: `first_revision` minus `revision`. Older versions of the charm recorded this instead
-            of `first_revision`.
         previous_token: token of the data that last served clients, which is the rollback target.
         previous_number: the number of the generation that `previous_token` identifies.
     """
@@ -111,7 +109,6 @@ class SourceDetail(msgspec.Struct, frozen=True, kw_only=True):
     size: int = 0
     revision: int = 0
     first_revision: int = 0
-    bump: int = 0
     previous_token: str = ""
     previous_number: int = 0
 
@@ -338,8 +335,7 @@ _STORED_AS: dict[str, str] = {
 }
 """The keys of the fields that are stored under another name, which earlier revisions read."""
 _NUMBERS = {
-    "size", "stored_size", "revision", "high", "bump", "previous_number", "number",
-    "owner_wrote_at",
+    "size", "stored_size", "revision", "high", "previous_number", "number", "owner_wrote_at",
 }  # fmt: skip
 
 

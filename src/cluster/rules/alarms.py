@@ -81,14 +81,8 @@ def compare_members(view: View) -> Steps | None:
 
 
 def disarm_leftovers(view: View) -> Steps | None:
-    """Disarm the alarms of removed members, because etcd keeps such alarms and they block writes.
-
-    During a restore, this waits until the leader confirms it as healthy. Older versions of the
-    charm put such an alarm into restored data on purpose, to block writes until that confirmation.
-    """
+    """Disarm the alarms of removed members. etcd keeps such alarms, and they block writes."""
     if not view.etcd.alarms or view.etcd.members is None:
-        return None
-    if view.generation is not None and view.generation.blocks_clients:
         return None
     there = {
         view_model.UNATTRIBUTED_CORRUPT.member_id,

@@ -213,15 +213,6 @@ def strip_startup_options(text: str) -> str:
     return "".join(re.sub(CORRUPT_CHECK_PATTERN, "", line) for line in lines)
 
 
-def with_earlier_defaults(text: str) -> str:
-    """Return a configuration as releases up to 1.0 wrote it.
-
-    They ran etcd's compaction check, and exported no histogram of request times.
-    """
-    text = text.replace("\nmetrics: extensive\n", "\n")  # A value from `extra` has quotes.
-    return re.sub("(CompactHashCheck=|compact-hash-check-enabled: )false", r"\1true", text)
-
-
 def closed_to_clients(config: EtcdConfig) -> EtcdConfig:
     """Return a configuration that blocks clients, by trusting only the peer CA on the client port.
 

@@ -10,6 +10,7 @@ import pathlib
 import re
 import signal
 import time
+from collections.abc import Callable
 
 import errors
 from cluster.maintenance import blocking
@@ -245,8 +246,7 @@ def needs_restart() -> bool:
         started = files.read(STARTED).split()[0]  # untrusted: the etcd user writes this file
     except (OSError, ValueError, IndexError):
         return False
-    # A refresh restarts nothing, so a member keeps the earlier defaults until its next restart.
-    current = started == _fingerprint() or started == _fingerprint(earlier_defaults=True)
+    current = started == fingerprint()
     return not current or connections.has_overdue_suspect() or bool(libraries.outdated(pids()))
 
 
@@ -310,17 +310,18 @@ def _watched_files() -> tuple[pathlib.Path, ...]:
     return (*cas, _RESTART_REQUEST.inside(etcd_config.TLS).path)
 
 
-def _fingerprint(*, earlier_defaults: bool = False) -> str:
+def fingerprint(edit: Callable[[str], str] = str) -> str:
     """Return a digest of the configuration, `_watched_files`, and the binary's size and mtime.
 
     The `initial-*` options and the start-up hash check are excluded: they affect one start only.
-    The start script records the same digest in `STARTED`.
+    The start script records the same digest in `STARTED`. With `edit`, the result is the digest
+    that the edited configuration would have.
     """
     digest = hashlib.sha256()
     closed = blocks_clients() and not hold.was_used()
     config = etcd_config.CLOSED_CONFIG if closed else etcd_config.CONFIG
     text = etcd_config.strip_startup_options(files.read_or_empty(config))
-    digest.update((etcd_config.with_earlier_defaults(text) if earlier_defaults else text).encode())
+    digest.update(edit(text).encode())
     for path in _watched_files():
         with contextlib.suppress(OSError):
             digest.update(path.read_bytes())

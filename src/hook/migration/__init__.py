@@ -12,5 +12,6 @@ whether a part is still due, and whichever unit leads next does the leader's par
 Each step can be repeated, and does nothing if there is nothing to convert. A record that only
 lacks newer fields needs no step, because those fields have defaults. Nor does anything that
 outlives a refresh, such as a backup, an export or a data directory. Its reader accepts every
-format.
+format. The same holds for a CA, which cannot be changed, and for the keeper's reports, which the
+previous keeper writes until it restarts.
 """

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 import pathlib
+import re
 from collections.abc import Callable
 
 from msgspec import structs
@@ -19,6 +20,13 @@ from tls import csr
 _HIDING_UNITS = ("etcd-defrag.path", "etcd-defrag.service")
 _HIDING_FLAGS = ("hide", "defrag-requested", "defrag-running")  # in `files.MEMORY`
 _HIDING_LINK = pathlib.Path("/run/etcd/presented")  # systemd deletes it when etcd stops
+_METRICS = "metrics: extensive\n"
+# The fingerprint leaves only `experimental-` of the line for the initial corruption check.
+_BEFORE_METRICS = re.compile(
+    r"\nenable-grpc-gateway: .*\n(?:feature-gates: .*\n|experimental-\n"
+    r"|experimental-(?:compact-hash-check|stop-grpc-service|enable-lease-checkpoint).*\n)+"
+)
+_HASH_CHECK = re.compile(r"(CompactHashCheck=|compact-hash-check-enabled: )(?:true|false)")
 
 
 def record_listening_urls() -> None:
@@ -39,6 +47,37 @@ def record_listening_urls() -> None:
         etcd_config.LISTENING.parent.mkdir(mode=0o755, exist_ok=True)
         lines = (f'listen-{kind}-urls: "{",".join(found)}"\n' for kind, found in urls.items())
         files.write(etcd_config.LISTENING, "".join(lines).encode(), 0o644)
+
+
+def excuse_earlier_defaults() -> None:
+    """Keep a refresh from restarting a member only because it has the defaults of release 1.0.
+
+    Releases up to 1.0 ran etcd's compaction check, and exported no histogram of request times. The
+    member is recorded as started with today's defaults, and gets them at its next restart.
+    """
+    try:
+        # The file is changed in place, because the etcd user must be able to write it again.
+        descriptor = os.open(service.STARTED, os.O_RDWR | os.O_NOFOLLOW | os.O_NONBLOCK)
+    except FileNotFoundError:
+        return
+    try:
+        earlier = service.fingerprint(_with_earlier_defaults).encode()
+        current = service.fingerprint(_with_current_defaults).encode()
+        if os.pread(descriptor, len(earlier), 0) == earlier:
+            os.pwrite(descriptor, current, 0)
+    finally:
+        os.close(descriptor)
+
+
+def _with_earlier_defaults(config: str) -> str:
+    # A value from `extra-settings` has quotes, and stays.
+    return _HASH_CHECK.sub(r"\1true", config.replace(f"\n{_METRICS}", "\n"))
+
+
+def _with_current_defaults(config: str) -> str:
+    if "\nmetrics: " not in config:
+        config = _BEFORE_METRICS.sub(rf"\g<0>{_METRICS}", config)
+    return _HASH_CHECK.sub(r"\1false", config)
 
 
 def remove_hiding_units() -> None:

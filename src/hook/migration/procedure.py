@@ -31,6 +31,7 @@ def convert_machine(
     _attempt(lambda: options.convert_options(peers, given))  # The next step removes its evidence.
     _attempt(keeper_inputs.merge_keeper_files)
     _attempt(machine_state.record_listening_urls)
+    _attempt(machine_state.excuse_earlier_defaults)
     _attempt(machine_state.remove_hiding_units)
     _attempt(lambda: machine_state.keep_signed_request(is_signed, key_type))
 

@@ -22,6 +22,7 @@ from hook.certificates import db_clients, operator_clients
 from hook.context import config_rollout
 from hook.migration import pending
 from hook.standby import export
+from relations.peer import schema
 from relations.peer.relation import Peers
 from tls import certificate
 
@@ -47,6 +48,8 @@ def convert_records(peers: Peers) -> None:
         PeerError: a record or a secret cannot be read. The reconcile must not run then, because it
             could overwrite what a step goes by.
     """
+    for key in ("generation", "proposal", "restored"):
+        peers.convert_record(key, _add_first_revision)  # First, because any write drops `bump`.
     _store_options(peers)
     _record_rejecting_unit(peers)
     _record_last_restore(peers)
@@ -55,6 +58,20 @@ def convert_records(peers: Peers) -> None:
     _record_followed_folder(peers)
     _record_exported_folder(peers)
     peers.mark_format_current()
+
+
+def _add_first_revision(text: str) -> str:
+    """Return a generation with its first revision, which release 0.1 stored as a difference.
+
+    `bump` stays, so that a unit of that release prepares the same data as the others.
+    """
+    detail = schema.decode_generation(text).detail
+    record = json.loads(text)
+    bump = record.get("detail", {}).get("bump", "")
+    if detail.first_revision or not bump.isdecimal():
+        return text
+    record["detail"]["high"] = str(detail.revision + int(bump))
+    return json.dumps(record, sort_keys=True)
 
 
 def _store_options(peers: Peers) -> None:

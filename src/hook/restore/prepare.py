@@ -99,6 +99,8 @@ def _open_snapshot(
             shutil.rmtree(directory, ignore_errors=True)
         return
     bump = revision_bump.highest_known(proposal) - detail.revision
+    if bump < 0:
+        raise errors.EtcdError("the restore would lower the data's revision. Start it again")
     try:
         if isinstance(detail, UnitSnapshot):
             sharing.await_snapshot(node, proposal, detail)

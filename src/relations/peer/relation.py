@@ -191,7 +191,9 @@ class Peers:
         """Return where the cluster takes etcd from by default, or "" before it has its CAs.
 
         The leader records BUNDLED together with the first CAs. So a cluster that has CAs and no
-        such record was deployed by a charm that installed the distribution's package.
+        such record was deployed by a charm that installed the distribution's package. A
+        migration cannot replace this default, because each unit installs etcd in its own
+        `upgrade-charm` hook, which can come before the leader's.
         """
         return self.state().get(_SOURCE, PACKAGE if self.authorities_fingerprint() else "")
 
@@ -220,6 +222,11 @@ class Peers:
         An empty `value` removes the key.
         """
         return self._bags.set_app("state", _with_value(self.state(), key, value))
+
+    def convert_record(self, key: str, convert: Callable[[str], str]) -> None:
+        """Replace the stored text of a record, if it exists. Leader only, in a migration."""
+        if text := self._read_record(key, convert):
+            self._bags.set_record(key, text)
 
     def _read_record[RecordT](self, key: str, decode: Callable[[str], RecordT]) -> RecordT | None:
         text = self._bags.get_app(key)

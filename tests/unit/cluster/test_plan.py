@@ -869,18 +869,6 @@ class TestRepair:
         v = view(1, etcd=etcd(1, 0, 1, 2, alarms=(there, gone)), leader=False)
         assert planner.plan(v).steps == (steps.Disarm(gone),)
 
-    def test_legacy_client_block_alarm_stays_until_restore_is_confirmed(self) -> None:
-        alarm = Alarm(int.from_bytes(b"closed", "big"), "CORRUPT")  # set by earlier revisions
-        restored = record(
-            3, number=2, token="two", source=generation_model.Source.BACKUP, confirmed=False
-        )
-        v = view(1, leader=False, etcd=etcd(1, 0, 1, 2, alarms=(alarm,)))
-        v = replace(v, disk=Disk(token="two", finished=2))
-        assert do(replace(v, generation=restored)) == []
-        confirmed = replace(restored, confirmed=True)
-        done = planner.plan(replace(v, generation=confirmed)).steps
-        assert done == (steps.Disarm(alarm),)
-
     def test_removed_member_data_is_set_aside(self) -> None:
         assert do(view(1, etcd=etcd(1, 0, 2))) == ["Stop", "SetAside"]
 

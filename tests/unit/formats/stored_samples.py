@@ -49,6 +49,8 @@ def assert_kept(stored: Any, written: Any, where: str = "") -> None:
         assert_kept(json.loads(stored), json.loads(written), where)
     elif isinstance(stored, dict):
         for key, value in stored.items():
+            if key == "bump":  # `test_record_migration.py` shows that it becomes `high`.
+                continue
             assert key in written, f"{where}/{key} was lost"
             assert_kept(value, written[key], f"{where}/{key}")
     elif isinstance(stored, list):

@@ -6,6 +6,7 @@ import json
 import pathlib
 
 import pytest
+from msgspec.structs import replace
 from ops import testing
 
 from backup import keeper_files
@@ -80,7 +81,18 @@ def test_conversion_keeps_the_other_records(commit):
     assert json.loads(after["state"]).items() >= state.items()
     del before["generation"]
     assert after.items() >= before.items()
-    assert read(refresh(stored), Peers.generation) == read(stored, Peers.generation)
+    old, new = (read(each, Peers.generation) for each in (stored, refresh(stored)))
+    first_revision = old.detail.first_revision or new.detail.first_revision
+    assert new == replace(old, detail=replace(old.detail, first_revision=first_revision))
+
+
+@pytest.mark.parametrize("key", ["generation", "proposal", "restored"])
+def test_first_release_keeps_the_first_revision_of_a_restore(key):
+    stored = load_application(FIRST)
+    (relation,) = stored.relations
+    relation.local_app_data[key] = relation.local_app_data["generation"]
+    detail = read(refresh(stored), getattr(Peers, key)).detail
+    assert (detail.revision, detail.first_revision) == (77, 1077)
 
 
 def test_new_application_needs_no_conversion():

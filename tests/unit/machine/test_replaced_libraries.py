@@ -60,7 +60,7 @@ def test_etcd_needs_restart_after_a_library_is_replaced(
     monkeypatch.setattr(libraries, "_SYSTEM_FOLDERS", (str(tmp_path / "lib"),))
     monkeypatch.setattr(systemd, "SLICE", tmp_path)
     monkeypatch.setattr(service, "STARTED", tmp_path / "started")
-    service.STARTED.write_text(service._fingerprint())
+    service.STARTED.write_text(service.fingerprint())
     (tmp_path / service.UNIT).mkdir()
     (tmp_path / service.UNIT / "cgroup.procs").write_text(f"{os.getpid()}\n")
     path, update = tmp_path / name, tmp_path / "update"

@@ -148,7 +148,7 @@ OTHER_FILES = {
     "the kernel's files": "procfs systemd processes.lower_priority stall._threads_in_disk_wait",
     "the charm's own sources": "cos parameters.declarations __init__._definitions",
     "the configuration of other programs": "config config_check temporary libraries"
-    " service.configured_data_root service._fingerprint admin_command.ensure",
+    " service.configured_data_root service.fingerprint admin_command.ensure",
     "certificates and the CRL": "store.publish manager._write_crl operator_clients.server_ca"
     " https.connect trust_check peer_server._check_not_revoked peer_transfer.fetch"
     " process._prepared",

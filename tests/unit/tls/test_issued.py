@@ -77,10 +77,3 @@ def test_latest_drops_only_duplicates_and_expired_entries():
     assert set(issued.latest(known)) == set(known)
     assert issued.latest([SAMPLE, SAMPLE]) == (SAMPLE,)
     assert issued.latest([SAMPLE], now=2000.0) == ()
-
-
-def test_key_type_survives_a_copy_by_an_earlier_revision():
-    full = IssuedCertificate("ab", "x", 1, 5000, "etcd/0", "", key_type="rsa")
-    copy = IssuedCertificate("ab", "x", 1, 5000, "etcd/0", "")
-    texts = [issued.to_text([each]) for each in (full, copy)]
-    assert issued.unexpired(texts, 0) == issued.unexpired(texts[::-1], 0) == (full,)

@@ -49,13 +49,10 @@ def test_revision_limit_allows_a_century_of_restores() -> None:
     ("detail", "high"),
     [
         ({}, 0),
-        ({"revision": 50, "bump": 1000}, 1050),  # written by an earlier charm revision
         ({"revision": 50, "first_revision": 2000}, 2000),
     ],
 )
-def test_highest_revision_is_read_from_old_and_new_records(
-    detail: dict[str, int | str], high: int
-) -> None:
+def test_highest_revision_is_read_from_the_record(detail: dict[str, int | str], high: int) -> None:
     assert revision_bump.highest_known(record(**detail)) == high
     assert revision_bump.highest_known(None) == 0
 

@@ -43,7 +43,7 @@ REPLACED = {"high": "99", "previous_token": "one", "previous_number": "1"}
         (Source.NEW, {}, generation.SourceDetail),
         (Source.BACKUP, FILE | REPLACED, generation.LocalFile),
         (Source.BACKUP, FILE | {"source": "share", "url": "https://a:1/b"}, generation.SharedFile),
-        (Source.BACKUP, BACKUP | {"source": "remote", "bump": "7"}, generation.RemoteBackup),
+        (Source.BACKUP, BACKUP | {"source": "remote", "high": "7"}, generation.RemoteBackup),
         (Source.BACKUP, BACKUP | {"source": "moment", "segments": "cd"}, generation.PointInTime),
         (Source.SURVIVOR, REPLACED | {"unit": "etcd/1", "ordered": "yes"}, generation.Survivor),
         (Source.PREVIOUS, {"number": "1", "reason": "full", "high": "9"}, generation.Rollback),

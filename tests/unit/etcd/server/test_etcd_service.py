@@ -21,6 +21,7 @@ from etcd.server import config as etcd_config
 from etcd.server import config_check, exit_reason, hold, service
 from etcd.server.config import InitialClusterState
 from etcd.server.exit_reason import ExitReason, FailureKind
+from hook.migration import machine_state
 from keeper import systemd_unit
 from machine import processes, systemd
 from support import start_script
@@ -756,8 +757,8 @@ def test_rendered_config_is_stable(version, digest):
     )
     text = etcd_config.render(config)
     assert "HashCheck=true" not in text and "hash-check-enabled: true" not in text
-    # `needs_restart` accepts a member that still runs with the earlier defaults.
-    found = hashlib.sha256(etcd_config.with_earlier_defaults(text).encode()).hexdigest()[:16]
+    # These are the digests of release 1.0, whose defaults the migration excuses.
+    found = hashlib.sha256(machine_state._with_earlier_defaults(text).encode()).hexdigest()[:16]
     assert found == digest
 
 

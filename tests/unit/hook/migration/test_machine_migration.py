@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pathlib
+
 import pytest
 
 import errors
@@ -80,13 +82,65 @@ def test_stopped_etcd_uses_configured_port(monkeypatch):
     assert etcd_config.listening_urls() == frozenset()
 
 
+@pytest.fixture
+def start_etcd(tmp_path, monkeypatch):
+    """Return a function that records a start with a configuration, as the start script does."""
+    monkeypatch.setattr(etcd_config, "CONFIG", tmp_path / "config")
+    monkeypatch.setattr(service, "STARTED", tmp_path / "started")
+    monkeypatch.setattr(service, "pids", list)
+
+    def start(config):
+        etcd_config.CONFIG.write_text(config)
+        service.STARTED.write_text(f"{service.fingerprint()}  -\n")
+
+    return start
+
+
+def render(version, **options):
+    urls = ("https://198.18.0.1:2379",)
+    config = etcd_config.EtcdConfig(
+        "etcd-0", pathlib.Path("/data"), version, urls, urls, urls, urls, **options
+    )
+    return etcd_config.render(config)
+
+
+@pytest.mark.parametrize("version", [(3, 4, 30), (3, 5, 16), (3, 6, 8)])
+@pytest.mark.parametrize("was_refreshed", [False, True])
+@pytest.mark.parametrize(
+    "options",
+    [{}, {"lease_checkpoints": True}, {"extra_entries": (("metrics", "basic"),)}],
+    ids=str,
+)
+def test_earlier_defaults_cause_no_restart(start_etcd, version, was_refreshed, options):
+    current = render(version, **options)
+    start_etcd(machine_state._with_earlier_defaults(current))
+    if was_refreshed:  # A release from 1.1 to 2.0 has already written its configuration.
+        etcd_config.CONFIG.write_text(current)
+    machine_state.excuse_earlier_defaults()
+    machine_state.excuse_earlier_defaults()
+    etcd_config.CONFIG.write_text(current)
+    assert not service.needs_restart()
+
+
+def test_pending_restart_survives_the_conversion(start_etcd):
+    start_etcd(machine_state._with_earlier_defaults(render((3, 6, 8))))
+    etcd_config.CONFIG.write_text(render((3, 6, 8), gateway=False))
+    machine_state.excuse_earlier_defaults()
+    assert service.needs_restart()
+
+
 def test_failed_step_does_not_stop_the_others(monkeypatch):
     def fail():
         raise OSError("no space left")
 
     done = []
     monkeypatch.setattr(keeper_inputs, "merge_keeper_files", fail)
-    for name in ("record_listening_urls", "remove_hiding_units", "keep_signed_request"):
+    for name in (
+        "record_listening_urls",
+        "excuse_earlier_defaults",
+        "remove_hiding_units",
+        "keep_signed_request",
+    ):
         monkeypatch.setattr(machine_state, name, lambda *_: done.append(True))
     procedure.convert_machine(fake_unit.Peers(), {}, bool, str)
-    assert len(done) == 3
+    assert len(done) == 4

@@ -51,16 +51,16 @@ OLD = Generation(
     "three",
     generation.Source.BACKUP,
     (),
-    SourceDetail(bump=500, revision=100),
+    SourceDetail(first_revision=600, revision=100),
     confirmed=True,
 )
 
 
 def unit(
-    folder: pathlib.Path, live: int | None, disk: int, told: int, record: Generation
+    folder: pathlib.Path, live: int | None, disk: int, published: int, record: Generation
 ) -> fake_unit.Unit:
     """Return a unit whose cluster is at revision `live`, or unreachable if that is None."""
-    facts = DiskFacts(1, 1, told)
+    facts = DiskFacts(1, 1, published)
     peers = fake_unit.Peers(
         record=record,
         published=Unit("etcd/0", peer_url=URL),
@@ -77,11 +77,11 @@ def high_of(made: Generation) -> int:
     return made.detail.first_revision
 
 
-@pytest.mark.parametrize("newest", ["live", "told", "record", "backups", "snapshot"])
+@pytest.mark.parametrize("newest", ["live", "published", "record", "backups", "snapshot"])
 def test_first_revision_exceeds_all_known_revisions(tmp_path, newest):
-    known = {"live": 1, "told": 2, "record": 3, "backups": 4, "snapshot": 5, newest: 7000}
+    known = {"live": 1, "published": 2, "record": 3, "backups": 4, "snapshot": 5, newest: 7000}
     record = replace(OLD, detail=SourceDetail(first_revision=known["record"]))
-    node = unit(tmp_path, known["live"], 10**6, known["told"], record)
+    node = unit(tmp_path, known["live"], 10**6, known["published"], record)
     detail = SourceDetail(revision=known["snapshot"], first_revision=known["backups"])
     made = propose.build_proposal(node, detail)
     assert high_of(made) == 7000 + revision_bump.MARGIN
@@ -251,8 +251,8 @@ def test_shared_directory_keeps_both_snapshots(tmp_path, monkeypatch):
     """`juju run etcd/0 etcd/1 snapshot target=/mnt/shared` starts both in the same second."""
     now = datetime.datetime(2026, 11, 26, 8, 8, 24, tzinfo=datetime.UTC)
     clock = types.SimpleNamespace(now=lambda _: now)
-    told = types.SimpleNamespace(datetime=clock, UTC=datetime.UTC)
-    monkeypatch.setattr(snapshot_command, "datetime", told)
+    frozen = types.SimpleNamespace(datetime=clock, UTC=datetime.UTC)
+    monkeypatch.setattr(snapshot_command, "datetime", frozen)
     monkeypatch.setattr(snapshot, "verify", lambda path, **_: info(path))
     monkeypatch.setattr(snapshot, "written_by", lambda _: (3, 6))
     status = types.SimpleNamespace(db_size=len(GOOD))
@@ -311,7 +311,7 @@ def test_prepare_without_remote_raises_expected_error_type(tmp_path):
     node = fake_unit.create(tmp_path)
     node.root.ensure()
     initial_member = InitialMember("etcd/0", URL)
-    detail = RemoteBackup(folder="prod/etcd", id="any", revision=5)
+    detail = RemoteBackup(folder="prod/etcd", id="any", revision=5, first_revision=500)
     proposal = Generation(4, "four", generation.Source.BACKUP, (initial_member,), detail)
     with pytest.raises(errors.EtcdError) as caught:
         prepare.prepare(node, proposal, initial_member, Backups(node, selection.OFF, "here"))
@@ -319,12 +319,12 @@ def test_prepare_without_remote_raises_expected_error_type(tmp_path):
 
 
 def test_restore_replaces_unusable_attached_data(tmp_path):
-    told = make_unit("etcd/0", peer_url=URL, token="old")
-    peers = fake_unit.Peers(published=told)
+    published = make_unit("etcd/0", peer_url=URL, token="old")
+    peers = fake_unit.Peers(published=published)
     node, detail = fake_unit.create(tmp_path, peers), SourceDetail(revision=5)
     with pytest.raises(errors.DataError, match="attached disks"):
         propose.build_proposal(node, detail)
-    peers.published = change_unit(told, failure=Failure("x", "the log is damaged"))
+    peers.published = change_unit(published, failure=Failure("x", "the log is damaged"))
     assert propose.build_proposal(node, detail).number == 1
 
 

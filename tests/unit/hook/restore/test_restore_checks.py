@@ -77,6 +77,11 @@ def test_restore_checks_signatures_and_starts_at_the_proposed_revision(run):
     assert (seen.keys, seen.bump, seen.authenticates) == (KEYS, 4990, False)
 
 
+def test_restore_never_lowers_the_revision(run):
+    with pytest.raises(errors.EtcdError, match="lower"):
+        run(RemoteBackup(**BACKUP | {"first_revision": 0}))
+
+
 @pytest.mark.parametrize(("state", "early"), [(Service.RUNNING, True), (Service.STOPPED, False)])
 def test_history_is_compacted_early_only_if_no_client_waits(run, monkeypatch, state, early):
     monkeypatch.setattr(service, "state", lambda: state)

@@ -78,7 +78,7 @@ def test_generation_of_earlier_revision_is_read() -> None:
         "detail": {"bump": "500", "revision": "100", "something": "else"},
     }
     found = schema.decode_generation(json.dumps(stored))
-    assert found.detail == SourceDetail(bump=500, revision=100)
+    assert found.detail == SourceDetail(revision=100)
     assert not found.confirmed
 
 
