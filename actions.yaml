@@ -986,6 +986,12 @@ promote:
       default: false
       description: |
         Promote despite the obstacles in the preview.
+    planned:
+      type: boolean
+      default: false
+      description: |
+        You have stopped the primary's clients. A running primary is then no obstacle, if its
+        archive is current and it can be ordered to stop.
     rehearsal:
       type: boolean
       default: false

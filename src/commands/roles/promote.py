@@ -77,7 +77,9 @@ class _Preview(msgspec.Struct, frozen=True):
 
 
 @registry.action("promote")
-def _promote(host: ActionHost, confirm: bool, force: bool, rehearsal: bool) -> dict[str, Any]:
+def _promote(
+    host: ActionHost, confirm: bool, force: bool, planned: bool, rehearsal: bool
+) -> dict[str, Any]:
     host.require_leader()
     node = host.node
     rehearsal = rehearsal or node.settings.drill
@@ -90,14 +92,14 @@ def _promote(host: ActionHost, confirm: bool, force: bool, rehearsal: bool) -> d
     record = node.peers.role_record()
     follower = Follower(backups.remote(), given.primary, backups.workdir)
     with node.peers.tracking_leadership():
-        preview = _preview(follower, node.peers, rehearsal=rehearsal)
+        preview = _preview(follower, node.peers, rehearsal=rehearsal, planned=planned)
         export = exports.apply_update(given, follower.update)
         preview.warnings.extend([*export.warnings, *_list_stranded(node, export)])
         if export.partial:
             preview.obstacles.append("the records of clients are missing, and need a new export")
         if not confirm:
             preview.warnings.append(follower.mirror.check_leases(preview.point))
-            results = _preview_results(node, preview, rehearsal=rehearsal)
+            results = _preview_results(node, preview, rehearsal=rehearsal, planned=planned)
             return results | _describe_lacking(host, node, export)
         if preview.obstacles and not force:
             raise ActionError(
@@ -159,7 +161,9 @@ def _list_stranded(node: Node, export: exports.Export) -> list[str]:
     ]
 
 
-def _preview(follower: Follower, peers: Peers, *, rehearsal: bool) -> _Preview:
+def _preview(
+    follower: Follower, peers: Peers, *, rehearsal: bool, planned: bool = False
+) -> _Preview:
     """Bring this unit's mirror up to date if the remote responds, and judge the result."""
     status = standby_status.FILE.read()
     survey = None
@@ -185,16 +189,42 @@ def _preview(follower: Follower, peers: Peers, *, rehearsal: bool) -> _Preview:
         seen_at = max(seen_at, survey.last_written)
         outdated = follower.primary.needs_export(notice)
         obstacles += [credentials.MISSING_UPDATE] * follower.primary.lacks_update(notice)
-    silence = max(time.time() - seen_at, 0.0)
-    if silence < ALIVE_PERIOD + follower.primary.interval and not rehearsal:
-        ago = listing.format_duration(silence)
-        obstacles.append(f"the primary may be running: it wrote to the remote {ago} ago")
+    if not rehearsal:
+        obstacles += _check_primary(follower, point, seen_at, planned=planned)
     obstacles += filter(None, [shortfall])
     if survey is not None and not rehearsal:
         rival = survey.describe_rival(peers.role_record().promotion, *peers.identity[:2])
         obstacles += filter(None, [rival])
     warnings += [_OUTDATED] * outdated
     return _Preview(point, highest, obstacles, warnings, survey and survey.order)
+
+
+def _check_primary(
+    follower: Follower, point: RebuildPlan, seen_at: float, *, planned: bool
+) -> list[str]:
+    """Return the obstacles that come from a primary that may be running.
+
+    An idle primary looks the same whether or not it has clients. So only the operator can say that
+    they are stopped, with `planned`. The mirror must then be current, and the order possible.
+    """
+    period = ALIVE_PERIOD + follower.primary.interval
+    silence = max(time.time() - seen_at, 0.0)
+    if silence >= period:
+        return []
+    if not planned:
+        ago = listing.format_duration(silence)
+        return [f"the primary may be running: it wrote to the remote {ago} ago"]
+    obstacles = list[str]()
+    if (lag := seen_at - mirror.complete_until(point)) >= period:
+        obstacles.append(
+            f"the primary's writes of the last {listing.format_duration(lag)} are not on the "
+            "remote. Run create-backup there"
+        )
+    try:
+        follower.documents.test_write()
+    except RemoteError as error:
+        obstacles.append(f"the primary cannot be ordered to stop: {error}")
+    return obstacles
 
 
 def _catch_up(follower: Follower, survey: PrimarySurvey) -> None:
@@ -253,8 +283,11 @@ def _describe(preview: _Preview) -> dict[str, Any]:
     return results | ({"warning": warning} if warning else {})
 
 
-def _preview_results(node: Node, preview: _Preview, *, rehearsal: bool) -> dict[str, Any]:
-    flags = "rehearsal=true " * (rehearsal and not node.settings.drill) + "confirm=true"
+def _preview_results(
+    node: Node, preview: _Preview, *, rehearsal: bool, planned: bool
+) -> dict[str, Any]:
+    flags = "rehearsal=true " * (rehearsal and not node.settings.drill) + "planned=true " * planned
+    flags += "confirm=true"
     run = juju_run.command(node.application, f"promote {flags}")
     message = f"nothing was changed. {_OVERRIDE}" if preview.obstacles else "nothing was changed"
     return {**_describe(preview), "message": message, "run": run}

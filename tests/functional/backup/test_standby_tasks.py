@@ -14,6 +14,7 @@ from backup.catalog.repository import Catalog
 from backup.catalog.signing import Keys
 from backup.remote import objects, rclone
 from backup.remote import settings as remote_settings
+from backup.remote.error_map import Kind, RemoteError
 from backup.standby import follower as followers
 from backup.standby.documents import Documents, Notice
 from cluster.model.role_record import Order, Promotion, RoleRecord
@@ -105,6 +106,39 @@ def test_standby_rebuilds_every_archived_write_without_writing(site, standby):
     standby.follower.mirror.build(site.folder / "built.db")
     assert snapshot.verify(site.folder / "built.db").revision == last
     assert {path: path.stat().st_mtime_ns for path in stored(site, "*")} == before
+
+
+def preview_planned(standby) -> list[str]:
+    peers = fake_unit.Peers()
+    return promote._preview(standby.follower, peers, rehearsal=False, planned=True).obstacles
+
+
+def test_planned_move_excuses_only_the_running_primary(site, standby):
+    last = archive_writes(site, 2)[-1]
+    damage(stored(site, "*.seg")[-1])
+    standby.follow()
+    (obstacle,) = preview_planned(standby)
+    assert f"to {last} cannot be restored" in obstacle
+
+
+def test_planned_move_needs_a_way_to_stop_the_primary(site, standby, monkeypatch):
+    def deny(*_):
+        raise RemoteError(Kind.OTHER, "read-only key")
+
+    archive_writes(site, 1)
+    standby.follow()
+    assert preview_planned(standby) == []
+    monkeypatch.setattr(Documents, "test_write", deny)
+    (obstacle,) = preview_planned(standby)
+    assert "cannot be ordered to stop" in obstacle
+
+
+def test_planned_move_needs_a_current_archive(site, standby):
+    archive_writes(site, 1)
+    standby.follow()
+    point, heartbeat = standby.preview().point, time.time() + 600
+    (obstacle,) = promote._check_primary(standby.follower, point, heartbeat, planned=True)
+    assert "are not on the remote" in obstacle
 
 
 @pytest.mark.parametrize(("hangs", "fails"), [(1, False), (3, True)])

@@ -219,7 +219,7 @@ def test_going_back_stops_the_running_cluster(sites: Sites, etcd_charm: pathlib.
     bucket.use(home.juju, sites.first, "home")
     home.says("home/0", "proven at")
     revision = away.status("standby/0")["header"]["revision"]
-    assert home.run("promote", confirm=True, force=True).results["fenced"].startswith("yes")
+    assert home.run("promote", confirm=True, planned=True).results["fenced"].startswith("yes")
     sites.assert_serves_old_client(home.wait_healthy(1))
     assert home.status("home/0")["header"]["revision"] > revision
     for unit in away.units():
