@@ -338,7 +338,8 @@ options:
     default: false
     description: |
       Whether to rebuild the cluster from the newest surviving data when quorum is lost and most
-      units have been removed from Juju. If false, the units wait for the recover action.
+      units have been removed from Juju. That is a unit's disk, or the backups if they are newer.
+      If false, the units wait for the recover action.
   recover-total-loss:
     type: boolean
     default: false

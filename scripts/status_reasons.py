@@ -199,10 +199,14 @@ REASONS: Mapping[str, Reason] = {
     ),
     "not-recovered": Reason(
         "blocked",
-        ("Recovery from the newest data (…) failed: …",),
-        "The newest data did not start, for example on a full disk.",
-        "It retries every minute, and never uses older data by itself.",
-        "Fix the cause. To use another unit's older data, run `juju run etcd/leader recover "
+        (
+            "Recovery from the newest data (…) failed: …",
+            "Recovery from the backups, which are newer than …, failed: …",
+            "Not recovered: the backups are newer than …, but …",
+        ),
+        "The newest data cannot be used, for example because a disk is full.",
+        "It keeps retrying, and never uses older data by itself.",
+        "Fix the cause. To use older data from a unit, run `juju run etcd/leader recover "
         "unit=UNIT`.",
     ),
     "leaving": Reason(

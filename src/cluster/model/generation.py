@@ -30,6 +30,8 @@ import records
 
 DISK_READ_RATE = 20e6
 """Bytes per second that etcd reads from a slow disk. It reads the whole database at start-up."""
+NEWER_THAN_DISKS = "newer"
+"""Marks a backup that the charm chose after a loss of quorum, instead of a surviving disk."""
 
 
 class TakeoverPhase(enum.Enum):
@@ -170,7 +172,8 @@ class RemoteBackup(Snapshot, frozen=True, kw_only=True):
         authentic: `yes` if this application signed it, `no` if not, "" if that was not recorded.
         owner_wrote_at: the Unix time at which the folder's owner had last written to it when the
             backup was chosen, or 0 if that was not recorded.
-        automatic: `yes` if the charm chose to restore it, because all data was lost.
+        automatic: `yes` if the charm chose to restore it because all data was lost, or
+            `NEWER_THAN_DISKS`.
         etcd_version: the storage version of the last backup up to `revision`, or "". It is later
             than this backup's if the archive leads through an upgrade of etcd.
     """
@@ -260,6 +263,13 @@ class Generation(msgspec.Struct, frozen=True):
     def is_restored(self) -> bool:
         """Whether the data comes from a restore or a recovery, and so replaces earlier data."""
         return self.source in (Source.BACKUP, Source.SURVIVOR)
+
+    @property
+    def follows_quorum_loss(self) -> bool:
+        """Whether this is a recovery that is needed only while the old cluster has no quorum."""
+        if isinstance(self.detail, RemoteBackup):
+            return self.detail.automatic == NEWER_THAN_DISKS
+        return self.source is Source.SURVIVOR
 
     @property
     def blocks_clients(self) -> bool:

@@ -365,8 +365,8 @@ class View(msgspec.Struct, frozen=True, dict=True):
         downgrade: the operator asks for the route of a downgrade.
         newest_backup: the newest stored data, with `first_revision` set to the highest
             revision that any backup records. None if there is none or the remote was not checked.
-        bootstrap_blocker: why an empty cluster must not be bootstrapped, judging by the backups on
-            the remote. It is "" if they give no such reason.
+        bootstrap_blocker: why no cluster may start empty or from a surviving disk, judging by the
+            backups on the remote. It is "" if they give no such reason.
         old_members_serving: reachable members of an earlier generation that are still serving.
             Checked only while the committed generation is unconfirmed.
         published_no_quorum: `ClusterReport.no_quorum` is set in the databag that other units can

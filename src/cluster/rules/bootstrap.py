@@ -86,7 +86,7 @@ def recover_from_survivor(view: View) -> Steps | None:
 
     The operator can name the unit (`View.recover`). Otherwise the unit with the newest data is
     used, once a majority of units was removed and all remaining units have stopped and reported
-    their data.
+    their data. If the backups are newer than that unit's data, they are restored instead.
     """
     if view.proposal is not None or view.etcd.members is not None:
         return None
@@ -106,9 +106,7 @@ def recover_from_backup(view: View) -> Steps | None:
     """Propose the newest stored data if all data is lost and `recover-total-loss` is on."""
     if not view.policy.recover_total_loss or view.newest_backup is None:
         return None
-    if not quorum_loss.all_data_lost(view) or not queries.ready_initial_members(view):
-        return None
-    return _propose_backup(view, view.newest_backup)
+    return _propose_backup(view, view.newest_backup) if quorum_loss.all_data_lost(view) else None
 
 
 def depends_on_backups(view: View) -> bool:
@@ -123,6 +121,28 @@ def depends_on_backups(view: View) -> bool:
     if view.disk.token is not None or any(unit.disk.token for unit in view.units):
         return False
     return view.generation is None or quorum_loss.all_data_lost(view)
+
+
+def revision_to_beat(view: View) -> int | None:
+    """Return the revision of the disk that an automatic recovery from quorum loss would use.
+
+    The plan then needs `View.newest_backup` and `View.bootstrap_blocker`, but only for stored data
+    beyond that revision. The result is None if no such recovery is due.
+    """
+    if not view.leader or view.recover is not None or quorum_loss.never_served(view):
+        return None
+    if not quorum_loss.is_choosing_survivor(view) or pending_conditions(view):
+        return None
+    best = best_survivor(view)
+    facts = queries.facts_of(view, best) if best else None
+    return facts.revision if facts else None
+
+
+def newer_backup(view: View) -> SourceDetail | None:
+    """Return the stored data that a recovery from quorum loss must use instead of a disk."""
+    stored = view.newest_backup
+    revision = revision_to_beat(view) if stored else None
+    return stored if stored and revision is not None and stored.revision > revision else None
 
 
 def loss_wait_left(view: View) -> float:
@@ -221,14 +241,17 @@ def list_missing_volumes(units: Sequence[Unit]) -> list[str]:
 def _from_best(view: View) -> Steps | None:
     """Propose a recovery from the unit with the newest data.
 
-    The charm never falls back to a unit with older data. Only an operator may choose such a unit.
+    The charm never falls back to a unit with older data, or to a disk that lacks writes which the
+    backups have. Only an operator may choose those.
     """
     chosen = best_survivor(view)
     if chosen is None or (
         chosen.progress.failure and view.elapsed(RETRY_TIMER) <= view.policy.quorum_wait
     ):
         return None
-    return _propose_survivor(view, chosen)
+    if stored := newer_backup(view):
+        return _propose_backup(view, stored, generation_model.NEWER_THAN_DISKS)
+    return None if view.bootstrap_blocker else _propose_survivor(view, chosen)
 
 
 def _propose_survivor(view: View, unit: Unit) -> Steps | None:
@@ -263,19 +286,22 @@ def _empty_generation(view: View, initial_members: tuple[InitialMember, ...]) ->
     )
 
 
-def _propose_backup(view: View, detail: SourceDetail) -> Steps | None:
-    """Propose an automatic restore of a backup.
+def _propose_backup(view: View, detail: SourceDetail, automatic: str = "yes") -> Steps | None:
+    """Propose an automatic restore of a backup. See `RemoteBackup` for `automatic`.
 
     If a unit has reported a failure, wait for `REFETCH_DELAY` before proposing the restore again.
     A cause such as a full disk can last for days, and each attempt downloads the backup.
     """
     if any(u.progress.failure for u in view.units) and view.elapsed(RETRY_TIMER) <= REFETCH_DELAY:
         return None
+    initial_members = queries.ready_initial_members(view)
+    if not initial_members:
+        return None
     proposal = Generation(
         queries.next_number(view),
         view.fresh_token,
         generation_model.Source.BACKUP,
-        queries.ready_initial_members(view),
+        initial_members,
         detail,
     )
     # This is the highest revision in any backup on the remote.
@@ -284,5 +310,5 @@ def _propose_backup(view: View, detail: SourceDetail) -> Steps | None:
         detail, first_revision=revision_bump.first_revision_from_view(view, backups=known)
     )
     if isinstance(detail, RemoteBackup):
-        detail = structs.replace(detail, automatic="yes")
+        detail = structs.replace(detail, automatic=automatic)
     return (steps.Propose(structs.replace(proposal, detail=detail)),)

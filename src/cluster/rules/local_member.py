@@ -209,12 +209,12 @@ def _must_prepare_again(view: View, generation: Generation) -> bool:
 def _is_held_for_recovery(view: View) -> bool:
     """Return whether a proposed recovery requires this unit's etcd to stay stopped.
 
-    That applies to the unit whose data the recovery uses. While there is no quorum, it also
-    applies to every other unit.
+    That applies to the recovery's initial members. While there is no quorum, it also applies to
+    every other unit.
     """
     proposal = view.proposal
     return (
         proposal is not None
-        and proposal.source is generation_model.Source.SURVIVOR
+        and proposal.follows_quorum_loss
         and (proposal.initial_member(view.me) is not None or view.etcd.members is None)
     )

@@ -78,7 +78,7 @@ def withdraw(view: View) -> Steps | None:
         return None
     if proposal.number != queries.next_number(view):
         return (steps.Propose(None, "another operation replaced the cluster in the meantime"),)
-    if proposal.source is generation_model.Source.SURVIVOR and view.etcd.members is not None:
+    if proposal.follows_quorum_loss and view.etcd.members is not None:
         reason = "the cluster has quorum again, so no recovery is needed"
         return (steps.Propose(None, reason),)
     for initial_member in proposal.initial_members:
@@ -231,13 +231,10 @@ def prepare(view: View) -> Steps | None:
         return None
     if queries.own_unit(view).progress.failure_of(proposal.token):
         return None
+    if proposal.follows_quorum_loss and view.etcd.members is not None:
+        reason = "this unit still reaches a quorum, so no recovery is needed"
+        return (steps.Fail(proposal.token, reason),)
     if proposal.source is generation_model.Source.SURVIVOR:
-        if view.etcd.members is not None:
-            return (
-                steps.Fail(
-                    proposal.token, "this unit still reaches a quorum, so no recovery is needed"
-                ),
-            )
         return (steps.Stop(last=True), steps.Prepare(proposal))
     if direct_switch.has_incompatible_release(view):
         return (steps.Fail(proposal.token, direct_switch.describe_incompatible(view)),)

@@ -248,6 +248,19 @@ def _describe_survivor_choice(view: View, headline: str) -> Status:
             f"{headline}. Waiting for {', '.join(waiting)}. "
             f"To recover without waiting, run {wording.action_command(view, 'recover')}"
         )
+    if best is not None and view.bootstrap_blocker:
+        return State.NOT_RECOVERED, (
+            f"Not recovered: the backups are newer than {best.name}, but "
+            f"{view.bootstrap_blocker}. For the choices, run "
+            f"{wording.action_command(view, 'recover')}"
+        )
+    failures = [u.progress.failure.reason for u in view.units if u.progress.failure]
+    if best is not None and failures and bootstrap.newer_backup(view):
+        return State.NOT_RECOVERED, (
+            f"Recovery from the backups, which are newer than {best.name}, failed: {failures[0]}. "
+            "The data is unchanged. Retrying every five minutes. For other choices, run "
+            f"{wording.action_command(view, 'recover')}"
+        )
     if best is not None and best.progress.failure is not None:
         command = f"{wording.action_command(view, 'recover unit=UNIT')} to use older data"
         if not any(

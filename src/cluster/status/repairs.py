@@ -90,7 +90,8 @@ def _describe_commit(old: Generation, new: Generation) -> tuple[str, str, str] |
         summary = f"recovered the cluster from the data of {detail.unit}"
         return "recovery", summary, "the old members could not form a quorum"
     elif isinstance(detail, RemoteBackup) and detail.automatic:
-        return "recovery", f"recovered the cluster from backup {detail.id}", "no unit had data"
+        cause = "the surviving disks were older" if new.follows_quorum_loss else "no unit had data"
+        return "recovery", f"recovered the cluster from backup {detail.id}", cause
     elif isinstance(detail, Survivor):
         return REQUESTED, f"recovered the cluster from the data of {detail.unit}", ""
     elif isinstance(detail, (RemoteBackup, LocalFile)):

@@ -9,10 +9,7 @@ from typing import Any
 
 import msgspec
 
-import background
 import errors
-from backup.pitr import choice
-from backup.pitr.recovery_points import RecoveryPoints
 from backup.restore import firewall
 from cluster.analysis import data_gate, wording
 from cluster.model.generation import member_name
@@ -21,6 +18,7 @@ from cluster.rules import bootstrap, outdated_record
 from commands.framework import registry
 from commands.framework.action_base import ActionError, ActionHost
 from commands.recovery import recover_preview
+from hook.backups import sources
 from hook.context.unit import Node
 from hook.reconcile import served_data
 from values import juju_run
@@ -29,7 +27,6 @@ _QUICK_QUORUM_CHECK = 1.0  # seconds
 _HAS_QUORUM = "The cluster has quorum, so there is nothing to recover"
 _BACKUPS_UNKNOWN = "The backups cannot be read now, so the charm cannot tell if they are newer"
 _PREVIEW_RESTORE = "restore time=latest dry-run=true"
-_LISTING_TIMEOUT = 20.0  # seconds; a recovery must not depend on the remote
 _EFFECT = (
     "Members that run on that data are not restarted, and nothing is deleted. The charm then "
     "applies the options and relations that Juju has now, and removes members whose units Juju "
@@ -244,23 +241,10 @@ def _check_no_quorum(node: Node, *, quick: bool) -> None:
 
 
 def _find_newer_backup(host: ActionHost) -> int | None:
-    """Return the revision that the backups reach, 0 without any, or None if that is unknown.
-
-    That happens when the survivor was down or cut off before the other members were lost.
-    """
-    found: list[RecoveryPoints] = []
+    """Return the result of `sources.find_reach`, or None if the backups cannot be opened."""
     with contextlib.suppress(errors.Error):
-        backups = host.charm.build_backups(host.node)
-        if backups.refusal:
-            return 0
-        operations = backups.build_operations()
-        task = background.Task("list-backups")
-        task.start(lambda: found.append(operations.recovery_points()))
-        task.wait(_LISTING_TIMEOUT)
-    if not found:
-        return None
-    plan = choice.find(found[0], choice.Newest(signed=True))
-    return plan.revision if plan else 0
+        return sources.find_reach(host.charm.build_backups(host.node))
+    return None
 
 
 # What `recover` does while Juju's generation record is older than the units' disks.

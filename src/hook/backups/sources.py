@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import contextlib
 import logging
 from typing import NamedTuple
 
 from msgspec import structs
 
+import background
 import errors
 from backup import secondary
 from backup.admin import operations, restore_target
@@ -16,6 +18,7 @@ from backup.catalog.manifest import Manifest
 from backup.continuity import assessment
 from backup.continuity.assessment import Assessment
 from backup.pitr import archive, auth_history, choice, segment_list
+from backup.pitr.recovery_points import RecoveryPoints
 from backup.remote.error_map import RemoteError
 from backup.restore import fetch, total_loss
 from cluster.model import versions
@@ -30,6 +33,7 @@ from values import juju_run, plurals
 log = logging.getLogger(__name__)
 
 _START_EMPTY = ". To start a new, empty cluster instead, set cluster-name to an unused name"
+_LISTING_TIMEOUT = 20.0  # seconds; a recovery from a disk must not depend on the remote
 
 
 class ChosenSource(NamedTuple):
@@ -168,6 +172,32 @@ class RestoreSources:
             f"a restore of the newest data, run {preview}{other}"
         )
 
+    def find_newer_source(self, revision: int) -> tuple[RemoteBackup | None, str]:
+        """Decide whether a recovery from quorum loss uses the backups instead of a disk.
+
+        `revision` is that disk's. A remote that cannot be listed stops nothing, because it may be
+        lost with the other members.
+
+        Returns:
+            A pair. The first item is the stored data, or None unless it is newer than the disk.
+            The second is the reason why newer data cannot be used, or "".
+        """
+        reach = find_reach(self._backups)
+        if reach is None:
+            log.warning("Cannot read the backups, which may be newer than the surviving disks")
+        if reach is None or reach <= revision:
+            return None, ""
+        try:
+            found = self._assess()
+            detail = self._choose_recovery(found)
+        except (errors.BackupError, RemoteError, errors.ArchiveError) as error:
+            return None, f"they cannot be restored: {error}"
+        if detail.revision <= revision:  # The later backups or segments are damaged.
+            return None, ""
+        if int(detail.cluster, 16) in found.listing.reverted:
+            return None, "the cluster went back in time, so each has writes that the other lacks"
+        return detail, ""
+
     def _check_readable(self, manifest: Manifest) -> None:
         minor = versions.minor_of(manifest.storage_version)
         _check_version(
@@ -234,6 +264,25 @@ class RestoreSources:
 
     def _assess(self) -> Assessment:
         return self._backups.build_operations().assess()
+
+
+def find_reach(backups: Backups) -> int | None:
+    """Return the revision that the backups reach, 0 without any, or None if that is unknown.
+
+    They reach beyond a survivor that was down or cut off before the other members were lost.
+    """
+    if backups.refusal:
+        return 0
+    found: list[RecoveryPoints] = []
+    with contextlib.suppress(errors.Error):
+        stored = backups.build_operations()
+        task = background.Task("list-backups")
+        task.start(lambda: found.append(stored.recovery_points()))
+        task.wait(_LISTING_TIMEOUT)
+    if not found:
+        return None
+    plan = choice.find(found[0], choice.Newest(signed=True))
+    return plan.revision if plan else 0
 
 
 def _with_authentication(detail: RemoteBackup) -> RemoteBackup:

@@ -83,10 +83,11 @@ class Observer:
                 self._node.state.update_cluster(replaced_by=label)
                 return self._observe(leader, recover)
             view = structs.replace(view, now=time.time(), order_problem=problem)
-        if not bootstrap.depends_on_backups(view):
+        survivor = bootstrap.revision_to_beat(view)
+        if survivor is None and not bootstrap.depends_on_backups(view):
             return view
-        newest, blocker = self._find_recovery_source()
-        if newest and view.order_problem:
+        newest, blocker = self._find_recovery_source(survivor)
+        if newest and view.order_problem and survivor is None:
             command = wording.action_command(view, "restore time=latest dry-run=true")
             newest = None
             blocker = f"{view.order_problem}. If there is none, run {command}"
@@ -161,10 +162,16 @@ class Observer:
         label, self._order_problem = orders.find(self._backups, record)
         return label, self._order_problem
 
-    def _find_recovery_source(self) -> tuple[generation.RemoteBackup | None, str]:
+    def _find_recovery_source(
+        self, survivor: int | None
+    ) -> tuple[generation.RemoteBackup | None, str]:
+        """Ask the remote. `survivor` is the revision of the newest disk, if any has survived."""
         from hook.backups.sources import RestoreSources
 
-        return RestoreSources(self._backups).find_recovery_source()
+        sources = RestoreSources(self._backups)
+        if survivor is None:
+            return sources.find_recovery_source()
+        return sources.find_newer_source(survivor)
 
     def _report_takeover(self, etcd: Etcd, disk: Disk, releases: Releases) -> Failure | None:
         node = self._node

@@ -13,6 +13,7 @@ import yaml
 import errors
 from backup import keeper_files, verify
 from backup.admin import diff
+from backup.catalog import listing
 from backup.pitr.archive import DamagedError, Segment
 from backup.standby import follower as followers
 from commands.recovery import restore_source
@@ -117,6 +118,31 @@ def test_recovery_keeps_the_archive_up_to_the_damage(site, position):
     keys = read_keys(site, site.snapshot_of(automatic))
     assert keys == restored(site, {"time": "latest", "dry-run": True})
     assert list(keys) == [f"/{number}" for number in range(position)]
+
+
+def test_recovery_from_quorum_loss_uses_only_newer_data(site):
+    site.start_archiver(site.back_up())
+    first, second, third = (write(site, f"/{number}") for number in range(3))
+    site.archiving.close()
+    sources = RestoreSources(site.backups)
+
+    assert sources.find_newer_source(third) == (None, "")
+    newer, blocker = sources.find_newer_source(second)
+    assert (list(read_keys(site, site.snapshot_of(newer))), blocker) == (["/0", "/1", "/2"], "")
+
+    shutil.rmtree(site.node.download_dir, ignore_errors=True)
+    damage_segment(site, third)
+    assert sources.find_newer_source(second) == (None, "")
+    assert sources.find_newer_source(first)[0].revision == second
+
+
+def test_recovery_from_quorum_loss_does_not_choose_between_histories(site):
+    revision = site.online.put("/before-the-revert", "x")
+    backup = site.back_up()
+    marker = listing.REVERTED.format(backup.cluster_id)
+    site.remote.child(archive_site.FOLDER).put_bytes(f"snapshots/{marker}", b"\n")
+    newer, blocker = RestoreSources(site.backups).find_newer_source(revision - 1)
+    assert newer is None and "back in time" in blocker
 
 
 def test_undelete_reads_around_a_damaged_backup(site):

@@ -39,7 +39,13 @@ from cluster.analysis import (
 )
 from cluster.leadership import Leadership
 from cluster.model import generation, rotation_record, steps, upgrade_record, versions
-from cluster.model.generation import Generation, InitialMember, LocalFile, SourceDetail
+from cluster.model.generation import (
+    Generation,
+    InitialMember,
+    LocalFile,
+    RemoteBackup,
+    SourceDetail,
+)
 from cluster.model.role_record import RoleRecord
 from cluster.model.rotation_record import Rotation, RotationStage
 from cluster.model.unit_record import DiskFacts, Failure, Fault, ReleaseOffer, RestartLock, Unit
@@ -532,8 +538,7 @@ class World:
         wanted = replace(total_loss.wanted_since(hook.restored), replay=False)
         chosen = choice.find(RecoveryPoints(listing), wanted)
         if chosen is not None:
-            path = f"b{chosen.revision}"
-            return LocalFile(path=path, revision=chosen.revision, first_revision=self.known())
+            return RemoteBackup(revision=chosen.revision, first_revision=self.known())
         if hook.restored is None:
             return self.backup
         again = hook.restored.detail
@@ -758,7 +763,9 @@ class World:
                 unit = hook.bags.get(name) or _unit(name)
             units.append(unit if alive else _dying(unit))
         hook.prepared = disk.prepared
-        recovers = self.policy.recover_total_loss and leads and disk.token is None
+        lost_data = self.policy.recover_total_loss and disk.token is None
+        lost_quorum = self.policy.recover_quorum_loss and self.backups and etcd.members is None
+        recovers = leads and (lost_data or lost_quorum)
         return View(  # Positional arguments are three times as fast as keywords here.
             machine.name,
             leads,
@@ -1334,6 +1341,9 @@ class World:
             return  # It was replaced after its unit's last report.
         if chosen.index < best:
             raise Violation("recovery from a disk that is not the newest")
+        stored = max((b.revision for b in self.backups if b.cluster_id == token), default=0)
+        if hook.view.newest_backup and chosen.revision < stored:
+            raise Violation("recovery from a disk that is older than a backup")
         newest = max(datas, key=lambda d: d.index)
         ids = {r.id for r in newest.members if not r.learner}
         present = sum(1 for m in self.machines.values() if m.current and m.current.member in ids)

@@ -881,6 +881,43 @@ class TestQuorumLost:
         v = replace(v, timers=(("silent:1", 10_000.0 - 61),))
         return replace(v, units=v.units[:1], **values)
 
+    def with_backup(self, revision: int, **values: Any) -> View:
+        """Return a view in which the survivor has stopped at revision 8."""
+        return self.lost(
+            disk=Disk(token="one", facts=DiskFacts(term=2, index=9, revision=8)),
+            etcd=silent(STOPPED),
+            newest_backup=generation_model.RemoteBackup(revision=revision) if revision else None,
+            **values,
+        )
+
+    @pytest.mark.parametrize(
+        ("revision", "recover", "source"),
+        [(8, None, "survivor"), (9, None, "backup"), (9, "etcd/0", "survivor")],
+    )
+    def test_automatic_recovery_prefers_only_a_newer_backup(self, revision, recover, source):
+        (propose,) = planner.plan(self.with_backup(revision, recover=recover)).steps
+        assert propose.proposal.source.value == source
+
+    def test_unusable_newer_backup_leaves_the_choice_to_the_operator(self) -> None:
+        v = self.with_backup(0, bootstrap_blocker="they cannot be restored")
+        assert do(v) == [] and planner.plan(v).state is planner.State.NOT_RECOVERED
+        assert do(replace(v, recover="etcd/0")) == ["Propose"]
+
+    def test_failed_newer_backup_is_retried_instead_of_the_disk(self) -> None:
+        v = changed(self.with_backup(9), 0, failure=Failure("x", "no route"))
+        soon, later = (replace(v, timers=(*v.timers, ("retry", v.now - s))) for s in (61, 301))
+        assert do(soon) == [] and planner.plan(soon).state is planner.State.NOT_RECOVERED
+        assert planner.plan(later).steps[0].proposal.source is generation_model.Source.BACKUP
+
+    def test_newer_backup_never_replaces_a_quorum_that_returns(self) -> None:
+        proposal = planner.plan(self.with_backup(9)).steps[0].proposal
+        prepared = Disk(token="one", prepared=(proposal.token,))
+        (withdraw,) = planner.plan(view(proposal=proposal, disk=prepared)).steps
+        assert isinstance(withdraw, steps.Propose) and withdraw.proposal is None
+        assert do(view(0, leader=False, proposal=proposal)) == ["Fail"]
+        stopped = self.lost(proposal=proposal, disk=prepared, etcd=silent(STOPPED), leader=False)
+        assert do(stopped) == []
+
     def test_automatic_recovery_stops_etcd_before_proposing(self) -> None:
         assert do(self.lost()) == ["Stop"]
         read = Disk(token="one", facts=DiskFacts(2, 9, 8))
