@@ -188,7 +188,7 @@ class EtcdCharm(ops.CharmBase):
         self._status = failures.report_install_error(self._status)
 
     def _trace_client(self, event: ops.EventBase) -> None:
-        """Record what helps to tell a client's connections from others, once it loses access."""
+        """Record what helps to identify a client's connections, once it loses access."""
         if not isinstance(event, ops.RelationEvent) or isinstance(event, ops.RelationChangedEvent):
             return
         if event.relation.name in (db.Db.NAME, etcd_client.ENDPOINT):

@@ -161,14 +161,14 @@ def _bags() -> list[bytes]:
 
 def _read_bag(raw: bytes, _: pathlib.Path) -> None:
     found = schema.decode_unit("etcd/1", {"unit": _text(raw)})
-    told = (
+    texts = (
         found.peer_url,
         found.client_url,
         found.disk.token,
         found.etcd.registered_peer_url,
         found.disk.member,
     )
-    assert all(text is None or text.isprintable() for text in told)
+    assert all(text is None or text.isprintable() for text in texts)
 
 
 def _records() -> list[bytes]:

@@ -224,6 +224,29 @@ def test_hazardous_advice_is_detected(command: str):
     assert find_hazard("cos/alerts.yaml", command)
 
 
+def find_modules(words: str) -> set[str]:
+    """Return the files of `src/` that have these words in a string other than a docstring."""
+    found = {path for path in ROOT.glob("src/cos/*.yaml") if words in path.read_text()}
+    for path, source in SOURCE.items():
+        if words in source:
+            nodes = list(ast.walk(ast.parse(source)))
+            docstrings = {node.value for node in nodes if is_docstring(node)}
+            strings = (n for n in nodes if isinstance(n, ast.Constant) and n not in docstrings)
+            if any(words in str(each.value) for each in strings):
+                found.add(path)
+    return {str(path.relative_to(ROOT / "src")) for path in found}
+
+
+@pytest.mark.parametrize("words", ["force=true", "skip-backup=true", "--destroy-storage"])
+def test_no_message_overrides_a_safeguard(words: str):
+    assert find_modules(words) == set()
+
+
+def test_only_the_preview_of_an_action_offers_its_confirmation():
+    readers = {"values/juju_run.py", "commands/etcd_admin.py"}  # They only search for it.
+    assert find_modules("confirm=true") == PREVIEWS | readers
+
+
 def test_only_one_module_builds_commands():
     found = {path.name for path, text in SOURCE.items() if re.search("juju run [^-]", text)}
     assert found == {"juju_run.py"}

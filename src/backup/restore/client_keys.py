@@ -41,7 +41,7 @@ def in_plan(
 
 
 def _manifest_shows_key(base: Manifest, deleted: Collection[bytes]) -> bool:
-    """Return whether a manifest proves that its backup has a client's key outside `deleted`."""
+    """Return whether a manifest shows that its backup has a client's key outside `deleted`."""
     if base.keys > len(deleted) + _MAX_CHARM_KEYS:
         return True
     if base.last_write is None or not base.last_write.digest:  # A delete has no digest.

@@ -210,7 +210,7 @@ class ClusterReport(msgspec.Struct, frozen=True):
 
 
 class ProgressReport(msgspec.Struct, frozen=True):
-    """What the planner's steps have done on a unit. No observation could tell this again.
+    """What the planner's steps have done on a unit. No observation can recover this.
 
     Attributes:
         last_started: number of the newest generation that it has ever started, 0 for none. This

@@ -1,7 +1,7 @@
 """Rules and messages for a member that runs but serves no reads.
 
 The member's own unit diagnoses the stall and publishes it as `EtcdReport.fault`. A stalled member
-gives up raft leadership. A hung member is also restarted, under the restart lock and at most
+transfers raft leadership. A hung member is also restarted, under the restart lock and at most
 `RESTART_LIMIT` times an hour.
 """
 

@@ -34,7 +34,7 @@ def history(host: Host, prefix: str, since: str, count: int, cluster_name: str) 
 
 
 def _describe_end(found: RecentChanges) -> str:
-    """Return the sentence about the newest changes, which the archive lacks or may lack."""
+    """Return the message about the newest changes, which the archive lacks or may lack."""
     if found.last is None:
         return "The archive has no changes of this cluster"
     age = listing.format_duration(max(time.time() - found.last.ended, 0))

@@ -186,7 +186,7 @@ def _check_remote(
     uploaded = archiver.stored if is_archiving else 0
     current = current_status.read(config, status, cluster_id, readings, uploaded)
     if readings and config.backups.archive_interval and (promised := current.promise):
-        # Only the archiver's unit can tell lost segments from segments that are not uploaded yet.
+        # Only the archiver's unit can distinguish lost segments from those not yet uploaded.
         is_late = readings[0].at - promised.until > 2 * config.backups.archive_interval
         if promised.hole_end or is_late:
             check_request.send(client)

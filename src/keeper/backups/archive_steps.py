@@ -72,7 +72,7 @@ class ArchiveSteps:
             self.archiver.clear_status()
 
     def check(self, step: CheckArchive, view: BackupView, remote: rclone.Remote) -> int:
-        """Look for a hole, and return the number of segments that have vanished."""
+        """Check for a hole, and return the number of segments that have vanished."""
         assert view.folder and view.archiver  # noqa: S101
         self._timekeeper.set(probed_at=view.now)
         is_running = view.archiver.cluster_id == view.poll.cluster_id

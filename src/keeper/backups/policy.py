@@ -215,7 +215,7 @@ class BackUp(msgspec.Struct, frozen=True):
 
 
 class CheckArchive(msgspec.Struct, frozen=True):
-    """Look for a hole in the archive. See `keeper.backups.archive_watch`.
+    """Check for a hole in the archive. See `keeper.backups.archive_watch`.
 
     Attributes:
         thorough: download the segments that a restore of the newest data needs.

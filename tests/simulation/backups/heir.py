@@ -1,6 +1,6 @@
 """Checks that a new application restores at least what `health` has promised.
 
-The new application has only what the operator was told to keep: the folder's name, and the remote
+The new application has only what the manual says to keep: the folder's name, and the remote
 and the passphrases of an export. It has none of the old application's files or records. It lacks
 the signing keys too, as it does if the operator has kept the store's key instead of an export.
 """

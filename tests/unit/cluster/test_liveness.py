@@ -381,6 +381,22 @@ def test_survivor_recovers_automatically() -> None:
     assert world.generation.source is generation.Source.SURVIVOR
 
 
+@pytest.mark.parametrize("added", [0, 2])
+def test_outdated_survivor_recovers_from_the_backup(added: int) -> None:
+    world, events = started(3, recover_quorum_loss=True)
+    stored = world.machines["etcd/1"].current.revision + 10
+    world.back_up(stored, world.generation)
+    for name in ("etcd/0", "etcd/2"):
+        world.machines[name].up = world.machines[name].running = False
+        world.force_remove(name)
+    for _ in range(added):
+        world.add_unit()
+    events.run(300)
+    assert settled(world) == healthy(1 + added)
+    assert world.generation.source is generation.Source.BACKUP
+    assert world.generation.detail.revision == stored
+
+
 @pytest.mark.parametrize("ahead", [False, True])
 def test_leaving_unit_keeps_newer_data(ahead: bool) -> None:
     """The recovery waits for the departing unit, because its etcd may still serve the old data."""

@@ -1,10 +1,8 @@
-"""What an operator can do with a refusal, and with the commands in any message."""
+"""What an operator can do with a refusal."""
 
 from __future__ import annotations
 
-import ast
 import itertools
-import pathlib
 import re
 
 import charm_context
@@ -15,7 +13,6 @@ from cluster.model.actions import ACTIONS
 from cluster.model.mode import Mode, Operation, Stage
 from cluster.modes import table
 
-SOURCE = pathlib.Path(table.__file__).parents[2]
 RESUME = "`juju config db paused=false`"
 ROLE_CHANGES = ("take-over", "cancel-take-over", "promote", "reinstate")
 
@@ -51,7 +48,7 @@ def test_action_that_only_the_pause_stops_says_how_to_end_it():
 
 
 @pytest.mark.parametrize("operation", [Operation.UPGRADE, Operation.CA_ROTATION])
-def test_operator_is_not_told_to_wait_for_what_the_pause_halts(operation):
+def test_refusal_advises_no_wait_for_a_paused_operation(operation):
     assert RESUME in refuse("defrag", Mode(operations=(operation,), paused=True))
 
 
@@ -105,37 +102,3 @@ def test_command_for_the_leader_drops_force(monkeypatch):
     with pytest.raises(testing.ActionFailed) as failed:
         context.run(context.on.action("promote", params=params), charm_context.state())
     assert failed.value.message.endswith("juju run etcd/leader promote confirm=true --wait=1h")
-
-
-def find_files(words):
-    """Return the source files that have these words in a string other than a docstring."""
-    found = set()
-    for path in SOURCE.rglob("*.py"):
-        if words in (text := path.read_text()):
-            nodes = list(ast.walk(ast.parse(text)))
-            docstrings = {node.value for node in nodes if isinstance(node, ast.Expr)}
-            strings = (
-                n.value for n in nodes if isinstance(n, ast.Constant) and n not in docstrings
-            )
-            if any(words in str(each) for each in strings):
-                found.add(str(path.relative_to(SOURCE)))
-    return found | {path.name for path in SOURCE.glob("cos/*.yaml") if words in path.read_text()}
-
-
-@pytest.mark.parametrize("words", ["force=true", "skip-backup=true", "--destroy-storage"])
-def test_no_message_overrides_a_safeguard(words):
-    assert find_files(words) == set()
-
-
-def test_only_the_preview_of_an_action_offers_its_confirmation():
-    assert find_files("confirm=true") == {
-        "values/juju_run.py",  # It only looks for the parameter.
-        "commands/etcd_admin.py",  # It looks for the parameter in a preview.
-        "commands/backups/undelete.py",
-        "commands/members/upgrade.py",
-        "commands/recovery/recover.py",
-        "commands/roles/reinstate.py",
-        "commands/roles/promote.py",
-        "commands/roles/take_over.py",
-        "commands/security/rotate_ca.py",
-    }

@@ -1,4 +1,4 @@
-"""Records which revisions a revert wrote, so that its undo can tell them from clients' writes.
+"""Records which revisions a revert wrote, so that its undo can identify clients' writes.
 
 Every transaction of a revert also creates an empty key, `/etcd-charm/reverts/REVERT/RANDOM`. etcd
 gives that key the transaction's revision. The journal is therefore complete wherever the revert is

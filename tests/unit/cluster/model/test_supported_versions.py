@@ -69,9 +69,9 @@ def test_restore_into_empty_cluster_needs_no_upgrade_path():
     direct = "attach etcd 3.7.5 or later as the etcd resource"
     assert versions.restore_instructions((3, 5, 16), (3, 7), empty=True) == direct
     assert "attach" not in versions.restore_instructions((3, 6, 18), (3, 7), empty=False)
-    told = versions.restore_instructions((3, 5, 16), (3, 8), empty=False)
-    assert told.startswith(versions.upgrade_instructions((3, 5, 16), (3, 8)))
-    assert "new application" in told
+    message = versions.restore_instructions((3, 5, 16), (3, 8), empty=False)
+    assert message.startswith(versions.upgrade_instructions((3, 5, 16), (3, 8)))
+    assert "new application" in message
 
 
 def test_restore_advises_no_release_during_a_downgrade():

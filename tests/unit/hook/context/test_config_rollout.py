@@ -40,7 +40,7 @@ class Application:
         self.monkeypatch = monkeypatch
         self.raw = dict(DEFAULTS)
         self.state: dict[str, str] = {}
-        self.told: dict[str, Unit] = {}
+        self.published: dict[str, Unit] = {}
         self.problems: dict[str, str | errors.EtcdError] = {}
         self.tried: list[str] = []
         self.woken: list[str] = []
@@ -60,7 +60,7 @@ class Application:
 
     def add(self, unit: str) -> None:
         """Add a unit that runs etcd with the current options."""
-        self.told[unit] = Unit(unit)
+        self.published[unit] = Unit(unit)
         with self.hook(unit) as made:
             made.root.create_current(Stamp("one", 1, None, made.member))
         with self.hook(unit) as made:
@@ -82,15 +82,15 @@ class Application:
         self.monkeypatch.setattr(config_rollout.FAILED, "path", at / "run" / "failed")
         self.monkeypatch.setattr(configurator.VALIDATED_FILE, "path", at / "run" / "tried")
         self.monkeypatch.setattr(configurator.FINGERPRINT_FILE, "path", at / "run" / "configured")
-        told = self.told.get(unit)
-        others = tuple(each for name, each in self.told.items() if name != unit)
-        juju = fake_unit.Peers(unit, published=told, others=others, app_state=self.state)
+        published = self.published.get(unit)
+        others = tuple(each for name, each in self.published.items() if name != unit)
+        juju = fake_unit.Peers(unit, published=published, others=others, app_state=self.state)
 
         settings = config_rollout.read_settings(self.raw, juju, "etcd")  # type: ignore[arg-type]
         made = fake_unit.create(at, juju, options=self.raw, settings=settings, ready=True)
         juju.leader = unit == "etcd/0"
         yield made
-        self.told[unit] = made.state.me
+        self.published[unit] = made.state.me
 
     def text(self, unit: str) -> str:
         """Return a unit's configuration file."""
@@ -126,11 +126,11 @@ def test_rejected_options_keep_previous_config(application):
             made.settings
         )
     assert application.text("etcd/1") == before
-    assert application.told["etcd/1"].config.rejected_options is not None
+    assert application.published["etcd/1"].config.rejected_options is not None
 
 
 def test_options_rejected_on_one_unit_are_reverted_on_all_units(application):
-    before = {unit: application.text(unit) for unit in application.told}
+    before = {unit: application.text(unit) for unit in application.published}
     application.raw["peer-port"] = 2390
     with application.hook(
         "etcd/0"
@@ -145,7 +145,7 @@ def test_options_rejected_on_one_unit_are_reverted_on_all_units(application):
         with application.hook(unit) as made:
             config_rollout.apply_options(made, options_only=True)
             assert "etcd/1" in strict_options.describe_problems(made.settings)
-    assert {unit: application.text(unit) for unit in application.told} == before
+    assert {unit: application.text(unit) for unit in application.published} == before
     assert application.tried == []
 
 
@@ -155,7 +155,7 @@ def test_rejection_remains_after_rejecting_unit_is_removed(application):
     with application.hook("etcd/1") as made:
         config_rollout.apply_options(made, options_only=False)
     application.all_agree()
-    del application.told["etcd/1"]
+    del application.published["etcd/1"]
     with application.hook("etcd/2") as made:
         assert made.settings.peer_port == 2380
     assert json.loads(application.state[config_rollout.IN_FORCE])["peer-port"] == 2380
@@ -173,12 +173,12 @@ def test_rejection_remains_after_rejecting_unit_is_removed(application):
 def test_rejection_is_withdrawn_whatever_its_wording(application):
     application.raw["max-txn-ops"] = 500
     wanted = strict_options.parse(application.raw).fingerprint
-    unit = application.told["etcd/1"]
+    unit = application.published["etcd/1"]
     rejection = unit_record.Failure(wanted, "too much (etcd/9)")
-    application.told["etcd/1"] = change_unit(unit, rejected_options=rejection)
+    application.published["etcd/1"] = change_unit(unit, rejected_options=rejection)
     application.all_agree()
     assert application.state[config_rollout.REFUSED_BY] == f"{wanted} etcd/1"
-    application.told["etcd/1"] = unit
+    application.published["etcd/1"] = unit
     application.all_agree()
     assert application.state.keys() == {config_rollout.IN_FORCE}
 
@@ -245,7 +245,7 @@ def test_rejected_quota_applies_after_database_shrinks(application):
         with application.hook("etcd/1") as made:
             config_rollout.retry_rejected(made)
         application.all_agree()
-        for unit in application.told:
+        for unit in application.published:
             with application.hook(unit) as made:
                 config_rollout.apply_options(made, options_only=True)
                 assert made.settings.quota_bytes == quota
@@ -294,7 +294,7 @@ def test_rejection_holds_back_only_the_groups_at_fault(application, monkeypatch)
             assert "max-txn-ops" not in strict_options.describe_problems(made.settings)
         assert "max-txn-ops: 500" in application.text(unit)
     application.all_agree()
-    del application.told["etcd/1"]
+    del application.published["etcd/1"]
     with application.hook("etcd/2") as made:
         assert (made.settings.peer_port, made.settings.max_txn_ops) == (2380, 500)
         assert made.settings.list_problems("peer-port")
@@ -324,12 +324,12 @@ def test_failed_check_is_retried(application):
     before = application.text("etcd/1")
     application.raw["max-txn-ops"] = 500
     application.problems["etcd/1"] = errors.DataError("the disk is full")
-    for told in (False, True):
+    for published in (False, True):
         with application.hook("etcd/1") as made:
-            config_rollout.apply_options(made, options_only=told)
+            config_rollout.apply_options(made, options_only=published)
             assert strict_options.describe_problems(made.settings) == "the disk is full"
         assert application.text("etcd/1") == before
-        assert application.told["etcd/1"].config.rejected_options is None
+        assert application.published["etcd/1"].config.rejected_options is None
     assert application.tried == ["etcd-1"] * 2
     assert application.woken == ["etcd/1"] * 2
     del application.problems["etcd/1"]
@@ -346,7 +346,7 @@ def test_unchecked_port_is_not_published(application):
         config_rollout.apply_options(made, options_only=False)
         assert made.peer_url == "https://198.18.0.1:2380"
         assert strict_options.describe_problems(made.settings) == "the disk is full"
-    assert application.told["etcd/1"].config.rejected_options is None
+    assert application.published["etcd/1"].config.rejected_options is None
     del application.problems["etcd/1"]
     with application.hook("etcd/1") as made:
         config_rollout.apply_options(made, options_only=True)
@@ -413,10 +413,10 @@ def test_failed_restart_reverts_options(application, monkeypatch, kind, back):
     assert (application.text("etcd/1") == before) is back
     assert restarted == ([5.0] if back else [])
     assert [each.kind for each in repair_log.read()] == (["options"] if back else [])
-    assert (application.told["etcd/1"].config.rejected_options is not None) is back
+    assert (application.published["etcd/1"].config.rejected_options is not None) is back
     with application.hook("etcd/1") as made:
         config_rollout.retry_rejected(made)  # The check passes, but every restart would fail.
-    assert (application.told["etcd/1"].config.rejected_options is not None) is back
+    assert (application.published["etcd/1"].config.rejected_options is not None) is back
 
 
 def test_failure_with_agreed_options_blocks_no_unit(application, monkeypatch):
@@ -432,7 +432,7 @@ def test_failure_with_agreed_options_blocks_no_unit(application, monkeypatch):
     monkeypatch.setattr(exit_reason, "read_last_failure", lambda: failure)
     with application.hook("etcd/1") as made:
         config_rollout.revert_if_failed(made, 5.0)
-    for unit in application.told:
+    for unit in application.published:
         with application.hook(unit) as made:
             assert strict_options.describe_problems(made.settings) == ""
 
@@ -444,7 +444,7 @@ def test_etcd_failure_does_not_reject_unchanged_options(application, monkeypatch
     )
     with application.hook("etcd/1") as made:
         config_rollout.revert_if_failed(made, 5.0)
-    assert application.told["etcd/1"].config.rejected_options is None
+    assert application.published["etcd/1"].config.rejected_options is None
 
 
 @pytest.mark.parametrize("amiss", ["unhealthy", "behind", "stale"])

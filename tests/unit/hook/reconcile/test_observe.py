@@ -37,8 +37,8 @@ def unit(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> fake_unit.U
     monkeypatch.setattr(local_state, "STATE_DIR", tmp_path / "notes")
     monkeypatch.setattr(local_state.TIMERS_FILE, "path", tmp_path / "since.json")
     monkeypatch.setattr(local_state.JOINS_FILE, "path", tmp_path / "joins.json")
-    told = make_unit("etcd/0", known_token="one", no_quorum=True)
-    return fake_unit.create(tmp_path, fake_unit.Peers(record=RECORD, published=told))
+    published = make_unit("etcd/0", known_token="one", no_quorum=True)
+    return fake_unit.create(tmp_path, fake_unit.Peers(record=RECORD, published=published))
 
 
 def build_view(unit: fake_unit.Unit) -> View:

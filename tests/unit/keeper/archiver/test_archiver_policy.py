@@ -1,4 +1,4 @@
-"""When the archiver finishes a segment, gives up on its watch, and where it starts."""
+"""When the archiver finishes a segment, abandons its watch, and where it starts."""
 
 from __future__ import annotations
 
