@@ -189,3 +189,17 @@ def test_standby_follows_a_restore_of_the_newest_data(sites: Sites):
     sites.await_standby("/restored")
     assert "vanished" not in protection.read_advisories(primary)
     assert primary.failed_hooks() == sites.standby.failed_hooks() == []
+
+
+def test_promoted_standby_encrypts_its_backups_on_both_remotes(sites: Sites):
+    """It has the export's passphrase, and must still stop a primary that stores clear text."""
+    standby = sites.standby
+    assert standby.run("promote", confirm=True, force=True).results["fenced"].startswith("yes")
+    assert standby.wait_healthy(1).get("/restored") == "written"
+    sites.primary.says("etcd/0", "was promoted", 40)
+    for folder in (f"{each}-*" for each in FOLDERS):
+        eventually(lambda at=folder: stored_backups.list_files(standby, at, "*.db*"), 40, every=3)
+        stored_backups.assert_encrypted(standby, folder)
+    write_and_await_promise(standby, "/promoted")
+    await_advisory(standby, "this cluster needs an export of its own")
+    assert standby.failed_hooks() == []
