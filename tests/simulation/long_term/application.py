@@ -238,6 +238,7 @@ class Application:
         """Replace everything through which a hook would reach the real machine or etcd."""
         client = types.SimpleNamespace(
             auth_enabled=lambda: self.users.enabled,
+            has_keys=lambda *_: False,
             members=lambda: types.SimpleNamespace(members=None),  # The units' reports count.
             status=lambda: types.SimpleNamespace(endpoint=""),
         )
