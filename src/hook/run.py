@@ -120,6 +120,8 @@ def run(charm: Charm, node: Node, recover: str | None = None) -> UnitStatus:
         return UnitStatus("leaving", "maintenance", "Leaving the load balancer")
     certs = update_certificates(charm, node)
     node, storage_problem = configure_etcd(node, certs)
+    if not service.pids():  # A member that starts now needs no restart for an earlier revocation.
+        _update_cutoffs(charm, node, certs)
     voters = node.local_state.known_voters()
     node, plan = run_planner(charm, node, certs.keyring, recover)
     if plan.state is State.RECORD_OUTDATED:
@@ -273,8 +275,7 @@ def serve_clients(
     access = access_manager.reconcile(node, charm.etcd_clients, db_related=charm.db.related)
     if leader:  # Juju sends it no event for its own revocations and requests for a restart.
         certs.keyring.update_crl()
-    client_relations = charm.db, charm.etcd_clients
-    cutting = certs.keyring.has_current_crl() and cutoffs.update(node, client_relations)
+    cutting = _update_cutoffs(charm, node, certs)
     notice = access.notice or balancer.notice
     # Juju does not repeat an action or a hook that the charm triggered. If this one is killed, the
     # next `update-status` must publish the changes.
@@ -363,6 +364,11 @@ def describe_pause(node: Node, plan: Plan, status: UnitStatus) -> UnitStatus:
     withheld = (*plan.withheld, *maintenance.list_withheld(node.settings))
     message = pause.describe(node.application, withheld, status.message)
     return structs.replace(status, message=message)
+
+
+def _update_cutoffs(charm: Charm, node: Node, certs: CertificateUpdate) -> bool:
+    """Return whether a client that has lost access may still be connected to this member."""
+    return certs.keyring.has_current_crl() and cutoffs.update(node, (charm.db, charm.etcd_clients))
 
 
 def _build_keyring(charm: Charm, node: Node, pinned: bytes) -> Keyring:

@@ -21,7 +21,7 @@ from cluster.model.view import Disk, Etcd
 from hook import run
 from hook.access.manager import AccessStatus
 from hook.backups.manager import BackupProblem
-from hook.certificates import operator_clients
+from hook.certificates import cutoffs, operator_clients
 from hook.certificates.manager import CertificateStatus
 from hook.certificates.old_ca import OldCa
 from hook.lifecycle.admin_command import AdminConfig
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
     import charm
 
-KEYRING: Any = types.SimpleNamespace(old_ca=OldCa())
+KEYRING: Any = types.SimpleNamespace(old_ca=OldCa(), has_current_crl=lambda: True)
 
 
 @pytest.fixture
@@ -135,7 +135,7 @@ def test_every_phase_runs_after_a_restore_is_committed(leader, monkeypatch):
     committed = plan.Plan((steps.Commit(restore),), plan.State.RESTORING, "Restoring")
     unit, called = node(leader.peers), []
     results = {
-        "update_certificates": run.CertificateUpdate(None, CertificateStatus(True), False, 0),
+        "update_certificates": run.CertificateUpdate(KEYRING, CertificateStatus(True), False, 0),
         "configure_etcd": (unit, None),
         "run_planner": (unit, committed),
         "serve_clients": run.Clients(None, "", busy=False),
@@ -171,3 +171,25 @@ def test_replaced_members_are_hidden_from_later_phases(leader, monkeypatch, toke
     leader.peers.set_generation(Generation(2, token, Source.BACKUP, ()))
     unit, _ = run.run_planner(leader, node(leader.peers), KEYRING, None)
     assert (unit.members is not None) is known
+
+
+@pytest.mark.parametrize("pids", [[], [7]], ids=["stopped", "running"])
+def test_member_that_has_yet_to_start_finishes_its_cutoffs_first(leader, monkeypatch, pids):
+    """Otherwise its first connections would be suspects, and a new member would restart."""
+    unit = node(leader.peers)
+    cutoffs.request(types.SimpleNamespace(peers=leader.peers, schedule_reconcile_exactly=id), None)
+
+    def start_etcd(*_: Any) -> None:
+        raise InterruptedError
+
+    monkeypatch.setattr(run.service, "pids", lambda: pids)
+    monkeypatch.setattr(cutoffs.connections, "list_open", set)
+    monkeypatch.setattr(run.LoadBalancer, "drain_for_removal", lambda _: False)
+    monkeypatch.setattr(
+        run, "update_certificates", lambda *_: types.SimpleNamespace(keyring=KEYRING)
+    )
+    monkeypatch.setattr(run, "configure_etcd", lambda *_: (unit, None))
+    monkeypatch.setattr(run, "run_planner", start_etcd)
+    with pytest.raises(InterruptedError):
+        run.run(leader, unit)
+    assert ("cutoffs" in leader.peers.extras(leader.unit.name)) == (not pids)
