@@ -141,9 +141,31 @@ class Cluster:
         eventually(lambda: not before & starts(), 300, 5)
         self.wait_healthy(len(before))
 
+    @contextlib.contextmanager
+    def cutting_off(self) -> Iterator[None]:
+        """After the block, wait until no connection is left of a client that it took access from.
+
+        A member does not restart if all suspect connections close first, as the keepers' can.
+        """
+
+        def suspects() -> set[tuple[str, str]]:
+            command = "cat /run/etcd-charm/suspect-connections.json 2>/dev/null || true"
+            return set(self.everywhere(command).items())
+
+        def is_over() -> bool:
+            with contextlib.suppress(jubilant.TaskError):  # A member is restarting.
+                return "may still read" not in self.run("health").results.get("advisories", "")
+            return False
+
+        before = suspects()
+        yield
+        eventually(lambda: not before & suspects(), 100, 2)
+        eventually(is_over, 300, 5)
+        self.wait_healthy(len(before))
+
     def revoke(self, common_name: str) -> None:
-        """Revoke a client's certificates, and wait for the rolling restart that follows."""
-        with self.restarting():
+        """Revoke a client's certificates, and wait until its connections have ended."""
+        with self.cutting_off():
             self.run("revoke-client-certificate", common_name=common_name)
 
     def etcdctl(self, unit: str, command: str, *, endpoints: str = "", ok: bool = True) -> str:

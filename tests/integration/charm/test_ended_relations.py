@@ -120,7 +120,7 @@ def test_db_client_loses_access(cluster, departed):
     )
     eventually(lambda: "BEGIN" in cluster.juju.exec(f"({script}) || true", unit=UNIT).stdout, 60)
     await_access(cluster, "consumer", expected=True)
-    with cluster.restarting():  # It shares the machine, so any new connection may be its own.
+    with cluster.cutting_off():
         drop(cluster, "db", departed)
     await_access(cluster, "consumer", expected=False)
 

@@ -94,12 +94,6 @@ def test_only_the_member_with_the_clients_watch_restarts(cluster):
     assert [unit for unit, start in starts(cluster).items() if start != before[unit]] == ["etcd/1"]
 
 
-def test_revoked_certificate_restarts_every_member(cluster):
-    cluster.run("generate-client-certificates", common_name="alice")
-    cluster.revoke("alice")
-    await_cutoff(cluster)
-
-
 @pytest.mark.minijuju
 def test_status_says_that_the_client_reads_while_the_restart_waits(cluster):
     leader = cluster.leader()
