@@ -45,6 +45,7 @@ from values import juju_run
 
 ALIVE_PERIOD = 180.0
 """Seconds, plus one archive interval, within which a running primary writes something."""
+_DRILL = "no, because this is a drill"
 _FENCED = "yes. The primary is ordered to stop before this cluster lets clients in"
 _OVERRIDE = (
     "Resolve the obstacles first. The parameter force overrides them, but can lose writes, or "
@@ -112,7 +113,7 @@ def _promote(
         sharing.start_share(node, proposal)
         exports.adopt(node, export, _charm_users(path))
         inheriting.inherit(node.peers, given, is_drill=rehearsal)
-        fenced = "no, because this is a drill" if rehearsal else _test_fencing(follower)
+        fenced = _DRILL if rehearsal else _test_fencing(follower)
     application, model, _ = node.peers.identity
     first = proposal.detail.first_revision
     author = secrets.token_hex(8)
@@ -212,8 +213,11 @@ def _check_primary(
     if silence >= period:
         return []
     if not planned:
-        ago = listing.format_duration(silence)
-        return [f"the primary may be running: it wrote to the remote {ago} ago"]
+        ago, left = map(listing.format_duration, (silence, period - silence))
+        return [
+            f"the primary may be running: it wrote to the remote {ago} ago. If it is gone, try "
+            f"again in about {left}"
+        ]
     obstacles = list[str]()
     if (lag := seen_at - mirror.complete_until(point)) >= period:
         obstacles.append(
@@ -290,4 +294,5 @@ def _preview_results(
     flags += "confirm=true"
     run = juju_run.command(node.application, f"promote {flags}")
     message = f"nothing was changed. {_OVERRIDE}" if preview.obstacles else "nothing was changed"
-    return {**_describe(preview), "message": message, "run": run}
+    results = {**_describe(preview), "message": message, "run": run}
+    return results | ({"fenced": _DRILL} if rehearsal else {})
