@@ -1,8 +1,8 @@
 """Read the archiver's status from the units while it runs."""
 
-import json
 import time
 
+import msgspec
 from cluster_under_test import Cluster, eventually
 
 from backup import archiver_status
@@ -15,10 +15,10 @@ def writers(cluster: Cluster) -> dict[str, archiver_status.ArchiverStatus]:
     """Return the status of each unit that is archiving. After a partition, two briefly are."""
     found: dict[str, archiver_status.ArchiverStatus] = {}
     for unit in cluster.units():
-        told = cluster.shell(unit, "cat /var/lib/etcd-keeper/archive.json; date +%s", ok=False)
-        text, _, now = told.strip().rpartition("\n")
+        output = cluster.shell(unit, "cat /var/lib/etcd-keeper/archive.json; date +%s", ok=False)
+        text, _, now = output.strip().rpartition("\n")
         if text.startswith("{"):
-            status = archiver_status.ArchiverStatus(**json.loads(text))
+            status = msgspec.json.decode(text, type=archiver_status.ArchiverStatus)
             if float(now) - status.at < 5:
                 found[unit] = status
     return found

@@ -75,7 +75,7 @@ def test_rescue_works_beside_several_mistakes(cluster: Cluster):
     cluster.put("written", "after the backup")
     cluster.run("restore", backup_id=backup, wait=600)
     eventually(lambda: cluster.get("written") == "before the refresh", timeout=600, every=3)
-    assert cluster.juju.ssh("0", f"ls {bucket.ROOT}").split() == ["backups"]
+    assert not cluster.juju.ssh("0", f"ls {bucket.ROOT}/copies").split()
 
 
 def test_corrections_clear_the_status(cluster: Cluster):

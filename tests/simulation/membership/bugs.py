@@ -333,14 +333,14 @@ def _taken_for_done(stage: RotationStage) -> Any:
     """Treat this stage of a rotation as finished on every unit."""
     done = rotation._is_done
     return _patch(
-        rotation._is_done, lambda unit, record: record.stage is stage or done(unit, record)
+        rotation._is_done, lambda tls, record: record.stage is stage or done(tls, record)
     )
 
 
 def _pending_among_reported(view: View, record: Rotation) -> list[str]:
     """Ignore units that have not reported their trusted CAs."""
     reported = [unit for unit in view.units if unit.tls.trusted_cas]
-    return [unit.name for unit in reported if not rotation._is_done(unit, record)]
+    return [unit.name for unit in reported if not rotation._is_done(unit.tls, record)]
 
 
 _ROTATIONS = ("rotate", "rotate", "add", "silence", "heal", "leader", "wait", "wait")

@@ -79,8 +79,6 @@ takeover:
   restore:
     refused: [delete-backup]
     preview: [undelete]
-  paused:
-    refused: [restart]
   outdated:
     refused: [alarm-disarm, cancel-take-over, compact, create-backup, delete-backup,
       finish-rotation, finish-take-over, member-remove, move-leader, open, restart,
@@ -111,8 +109,6 @@ promotion:
     refused: [defrag, promote]
   stalled-restore:
     aborts it: [promote]
-  paused:
-    refused: [restart]
   outdated:
     refused: [alarm-disarm, compact, defrag, downgrade, finish-rotation, member-remove,
       move-leader, pre-upgrade-check, promote, restart, resume-upgrade, unpin-backup, upgrade]

@@ -116,7 +116,7 @@ def test_archive_stays_usable_while_its_segments_expire(bucket, config, tmp_path
         base = base if day % 5 else memory_store.add(bucket, 0, last, KEYS)
         listing = memory_store.folder(bucket, KEYS).read()
         folder = assess(Stored("here", listing), settings.claimant, 7)
-        since = pruner.prune(settings, folder, bucket).restorable_since
+        since = pruner.prune(settings.storage, folder, bucket).restorable_since
         found = RecoveryPoints(listing, recorded.list_segments())
         assert found.windows[-1].last == last
         reach = round((bucket.now - since) / DAY)
