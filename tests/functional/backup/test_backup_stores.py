@@ -55,14 +55,17 @@ def test_uploads_send_md5_for_object_lock(odd, bucket, tmp_path: pathlib.Path):
     assert len(odd.seen) == 2 and all("content-md5" in headers for headers in odd.seen)
 
 
-def test_uploads_request_encryption(odd, bucket, tmp_path: pathlib.Path):
+def test_uploads_request_encryption_even_if_the_store_lacks_it(odd, bucket, tmp_path):
+    odd.refusals = [store_proxy.Refusal("PUT", 400, "InvalidArgument", "No KMS here")]
     wanted = remote_settings.with_encryption(
         parts.s3_settings(bucket, odd.port, odd.ca), "aws:kms", "arn:aws:kms:eu:1:key/a"
     )
     far = rclone.Remote(wanted)
-    far.put_bytes("small", b"x")
+    with pytest.raises(RemoteError, match="No KMS here"):
+        far.put_bytes("small", b"x")
     (tmp_path / "file").write_bytes(b"y" * 1000)
-    far.put(tmp_path / "file", "large")
+    with pytest.raises(RemoteError, match="No KMS here"):
+        far.put(tmp_path / "file", "large")
     assert len(odd.seen) >= 2
     for headers in odd.seen:
         assert headers["x-amz-server-side-encryption"] == "aws:kms"
