@@ -172,7 +172,7 @@ def test_compact_action_does_not_wait_for_the_archive_interval(unit, full):
 def test_compact_action_does_not_wait_for_another_applications_folder(unit):
     unit.back_up()
     owner = replace(unit.config, application="production", model_uuid="first")
-    owner.catalog(owner.root()).write_owner(owner.claimant.to_owner(1))
+    owner.storage.catalog(owner.storage.root()).write_owner(owner.claimant.to_owner(1))
     drill = replace(unit.config, application="drill", model_uuid="second")
     keeper_files.update(keeper_files.INPUTS, optional_config=drill)
     last = unit.online.put("key", "never archived")
