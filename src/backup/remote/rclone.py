@@ -150,7 +150,7 @@ class Remote(Objects):
         except RemoteError as error:
             # An S3 provider may leave it to the charm to create the bucket. A missing bucket in
             # an option is more likely a typo, and a new one would lack the operator's lock.
-            if error.kind is not error_map.Kind.NOT_FOUND or not self.settings.is_related:
+            if error.kind is not error_map.Kind.NOT_FOUND or not self.settings.is_from_relation:
                 raise
             self._run(["mkdir", _CREATE_BUCKET, self.location.partition("/")[0]])
             self.put_bytes(name, content)

@@ -102,8 +102,11 @@ class RemoteSettings(records.Redacted, frozen=True):
         return hashlib.sha256(f"{others}{keys}".encode()).hexdigest()[:16]
 
     @property
-    def is_related(self) -> bool:
-        """Whether these settings have the form that `from_s3` gives to those of the relation."""
+    def is_from_relation(self) -> bool:
+        """Whether these settings have the name and the option that `from_s3` always writes.
+
+        A field that said so would change the `fingerprint` of stored settings.
+        """
         return self.path.startswith("s3:") and "disable_checksum" in self.store_options
 
     @property

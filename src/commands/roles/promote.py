@@ -45,7 +45,7 @@ from values import juju_run
 
 ALIVE_PERIOD = 180.0
 """Seconds, plus one archive interval, within which a running primary writes something."""
-_DRILL = "no, because this is a drill"
+_NOT_FENCED = "no, because this is a drill"
 _FENCED = "yes. The primary is ordered to stop before this cluster lets clients in"
 _OVERRIDE = (
     "Resolve the obstacles first. The parameter force overrides them, but can lose writes, or "
@@ -113,7 +113,7 @@ def _promote(
         sharing.start_share(node, proposal)
         exports.adopt(node, export, _charm_users(path))
         inheriting.inherit(node.peers, given, is_drill=rehearsal)
-        fenced = _DRILL if rehearsal else _test_fencing(follower)
+        fenced = _NOT_FENCED if rehearsal else _test_fencing(follower)
     application, model, _ = node.peers.identity
     first = proposal.detail.first_revision
     author = secrets.token_hex(8)
@@ -295,4 +295,4 @@ def _preview_results(
     run = juju_run.command(node.application, f"promote {flags}")
     message = f"nothing was changed. {_OVERRIDE}" if preview.obstacles else "nothing was changed"
     results = {**_describe(preview), "message": message, "run": run}
-    return results | ({"fenced": _DRILL} if rehearsal else {})
+    return results | ({"fenced": _NOT_FENCED} if rehearsal else {})

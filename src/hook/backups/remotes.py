@@ -81,14 +81,13 @@ def choose(model: ops.Model, node: Node, related: Choice) -> tuple[Choice, Choic
     """Return the primary and the secondary remote. `related` is that of the S3 relation."""
     settings = node.settings
     inherited = read_inherited(node.peers)
-    given = configured = option_secrets.read(model, node.options, "rclone-config")
+    given = option_secrets.read(model, node.options, "rclone-config")
     first = _choose_one(node, related, settings.backup_remote, given, inherited)
     path = settings.backup_copy_remote
     # A secret with a new key for the primary remote need not repeat an inherited second one.
     is_omitted = given and f"[{paths.remote_name(path)}]" not in given.get("rclone-conf", "")
-    if is_omitted and any(each.path == path for each in inherited.settings):
-        given = None
-    second = _choose_one(node, selection.OFF, path, given, inherited)
+    is_inherited = is_omitted and any(each.path == path for each in inherited.settings)
+    second = _choose_one(node, selection.OFF, path, None if is_inherited else given, inherited)
 
     secret = option_secrets.read(model, node.options, encryption.OPTION)
     wanted = node.peers.state().get(ENCRYPTION_KEY)
@@ -101,10 +100,10 @@ def choose(model: ops.Model, node: Node, related: Choice) -> tuple[Choice, Choic
     first, second = selection.encrypt((first, second), secret, stored, fallback)
 
     for failure, option, fields in (
-        (selection.NO_CONFIG, "rclone-config", configured),
+        (selection.NO_CONFIG, "rclone-config", given),
         (selection.NO_PASSPHRASE, encryption.OPTION, secret),
     ):
-        if fields == {}:
+        if fields == {}:  # The option is set, but Juju does not provide its secret.
             grant = option_secrets.grant_command(node.options, option, node.application)
             advised = structs.replace(failure, message=f"{failure.message}. Run `{grant}`")
             first, second = (advised if each == failure else each for each in (first, second))
