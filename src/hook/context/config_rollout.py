@@ -13,7 +13,6 @@ import logging
 import time
 from typing import TYPE_CHECKING
 
-import msgspec
 from msgspec import structs
 
 import errors
@@ -23,7 +22,7 @@ from cluster.model.view import Service
 from etcd.server import config as etcd_config
 from etcd.server import exit_reason, service
 from etcd.server.exit_reason import FailureKind
-from hook.context import configurator, repair_log, resolution
+from hook.context import configurator, inheritance, repair_log, resolution
 from hook.context.configurator import EtcdConfigurator
 from hook.context.resolution import EtcdRejection
 from hook.context.settings import ETCD, Problem, Settings, SettingsError
@@ -78,21 +77,13 @@ def read_settings(
     fingerprint, _, reason = state.get(REFUSED, "").partition(" ")
     if fingerprint:
         rejections.append(EtcdRejection(fingerprint, reason, _read_rejecting_unit(state)[1]))
-    return resolution.resolve(raw, _read_earlier(peers), rejections, application)
+    inherited = inheritance.read(state)
+    return resolution.resolve(raw, _read_earlier(peers), rejections, application, inherited)
 
 
 def _read_earlier(peers: Peers) -> Raw:
     """Return the options that were last in force, or {} for a new application."""
-    return parse_record(peers.state().get(IN_FORCE) or CONVERTED.read())
-
-
-def parse_record(text: str) -> Raw:
-    """Return the options in a stored record, or {} if there is none that can be read."""
-    try:
-        return msgspec.json.decode(text or "{}", type=dict[str, bool | int | float | str])
-    except (msgspec.DecodeError, RecursionError):
-        log.warning("Ignoring the record of the options in force, because it is malformed")
-        return {}
+    return resolution.parse_record(peers.state().get(IN_FORCE) or CONVERTED.read())
 
 
 def apply_options(node: PreparedNode, *, options_only: bool) -> None:

@@ -3,7 +3,7 @@
 The leader of a standby records them in the peer relation (`hook.standby.inheriting`), and every
 unit lays them under the operator's options. Juju does not say whether an option was set or only
 has its default. So an inherited value applies while the operator's is the default. After the
-promotion, it is forgotten once the operator has set the option.
+promotion, it is forgotten once the operator has set the option to a value that is accepted.
 
 A drill inherits `backup-interval=off`. That holds whatever the operator sets, because a drill is
 often deployed with a copy of production's options.
@@ -14,8 +14,8 @@ from __future__ import annotations
 import shlex
 from collections.abc import Mapping
 
-from hook.context import config_rollout
-from hook.context.settings import BY_NAME
+from hook.context import resolution
+from hook.context.settings import BY_NAME, Settings
 from values import classic_options
 from values.options import Raw
 
@@ -32,7 +32,7 @@ _FOR_RELATION = ("s3-encryption", "s3-kms-key-id")
 
 def read(state: Mapping[str, str]) -> Raw:
     """Return the inherited options in the application's state."""
-    return config_rollout.parse_record(state.get(KEY, ""))
+    return resolution.parse_record(state.get(KEY, ""))
 
 
 def select_for_export(in_force: Raw) -> Raw:
@@ -60,6 +60,15 @@ def select_applicable(inherited: Raw, given: Raw, *, has_relation: bool) -> Raw:
     if given.get("drill") and inherited.get(INTERVAL) == "off":
         applicable[INTERVAL] = "off"
     return applicable
+
+
+def select_to_keep(inherited: Raw, applicable: Raw, settings: Settings) -> Raw:
+    """Return the inherited options that apply, or that stand in for a refused value."""
+    return {
+        name: value
+        for name, value in inherited.items()
+        if name in applicable or settings.list_problems(name)
+    }
 
 
 def _is_set(name: str, given: Raw) -> bool:

@@ -5,7 +5,8 @@ else. A group takes the first of these that is usable:
 
 1. the values that the operator set;
 2. its earlier values, which are those that were last in force;
-3. its defaults, or the safe values that it declares in their place.
+3. the values that it inherits from an export, unless it declares what is safe meanwhile;
+4. its defaults, or the safe values that it declares in their place.
 
 A group can be refused here, or rejected by etcd on some unit. Either way it gets a `Problem`.
 """
@@ -13,6 +14,7 @@ A group can be refused here, or rejected by etcd on some unit. Either way it get
 from __future__ import annotations
 
 import contextlib
+import logging
 import shlex
 from collections.abc import Iterable, Sequence
 
@@ -23,6 +25,8 @@ from hook.context.settings import BY_NAME, ETCD, GROUPS, Problem, Settings
 from values import classic_options, etcd_options
 from values.invalid import AmbiguousValueError, InvalidValueError, quote
 from values.options import Group, Raw, Value
+
+log = logging.getLogger(__name__)
 
 _RETENTION = "auto-compaction-retention"
 
@@ -41,7 +45,11 @@ class EtcdRejection(msgspec.Struct, frozen=True):
 
 
 def resolve(
-    given: Raw, earlier: Raw, rejections: Iterable[EtcdRejection], application: str
+    given: Raw,
+    earlier: Raw,
+    rejections: Iterable[EtcdRejection],
+    application: str,
+    inherited: Raw | None = None,
 ) -> Settings:
     """Return the settings in force, with every problem. This never fails.
 
@@ -51,6 +59,8 @@ def resolve(
             none.
         rejections: what etcd has rejected on any unit.
         application: the application's name, for the commands in messages.
+        inherited: all options from an export, even those that `given` overrules. They never
+            replace values that etcd rejects, because they may be what this site cannot use.
     """
     values: dict[str, Value] = {}
     problems: list[Problem] = []
@@ -59,6 +69,8 @@ def resolve(
         if errors:
             is_ambiguous = all(isinstance(each, AmbiguousValueError) for each in errors)
             accepted, is_new = fall_back(group, earlier, use_defaults=is_ambiguous)
+            if is_new and inherited and not (group.safe or group.waits):
+                accepted, is_new = fall_back(group, inherited)
             meanwhile = _describe_fallback(group, accepted, given, is_new=is_new)
             problems += (Problem(group.names, str(each), meanwhile, is_new) for each in errors)
         values |= accepted
@@ -200,3 +212,12 @@ def select_for_record(settings: Settings, earlier: Raw, *, etcd_runs_them: bool)
         source = settings.raw if is_proven and stand_ins.isdisjoint(group.names) else earlier
         record |= {name: source[name] for name in group.names if name in source}
     return record
+
+
+def parse_record(text: str) -> Raw:
+    """Return the options in a stored record, or {} if there is none that can be read."""
+    try:
+        return msgspec.json.decode(text or "{}", type=dict[str, bool | int | float | str])
+    except (msgspec.DecodeError, RecursionError):
+        log.warning("Ignoring a record of options, because it is malformed")
+        return {}

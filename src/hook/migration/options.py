@@ -10,7 +10,7 @@ import json
 import re
 
 from backup import schedule
-from hook.context import config_rollout
+from hook.context import config_rollout, resolution
 from hook.context.settings import BY_NAME
 from hook.migration import pending
 from relations.peer.relation import Peers
@@ -26,7 +26,7 @@ _ADDED_LATER: Raw = {"extra-settings": "", "lease-checkpoints": False}
 def convert_options(peers: Peers, given: Raw) -> None:
     """Keep the converted record on this machine, for use until the leader has stored it."""
     if pending.has_old_options(peers):
-        record = config_rollout.parse_record(peers.state()[pending.OLD_OPTIONS])
+        record = resolution.parse_record(peers.state()[pending.OLD_OPTIONS])
         converted = _convert(record, given, before_2_0=pending.has_old_keeper_files())
         config_rollout.CONVERTED.write(json.dumps(converted))
 

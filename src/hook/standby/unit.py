@@ -65,9 +65,10 @@ def _leads_primary(node: Node) -> bool:
 
 def _forget_overruled_options(node: Node) -> None:
     """On the leader, drop each inherited option that the operator has set, so a reset works."""
-    if inheritance.KEY in node.peers.state() and node.peers.is_leader():
-        text = json.dumps(dict(node.inherited), sort_keys=True) if node.inherited else ""
-        node.peers.set_state(inheritance.KEY, text)
+    state = node.peers.state()
+    if inheritance.KEY in state and node.peers.is_leader():
+        kept = inheritance.select_to_keep(inheritance.read(state), node.inherited, node.settings)
+        node.peers.set_state(inheritance.KEY, json.dumps(kept, sort_keys=True) if kept else "")
 
 
 def _serves_restored_cluster(node: Node) -> bool:

@@ -21,7 +21,7 @@ from hook import advisories
 from hook.backups import remotes
 from hook.backups.manager import Backups
 from hook.backups.remotes import Remotes
-from hook.context import inheritance, resolution
+from hook.context import config_rollout, inheritance
 from hook.reconcile import fast_path
 from hook.standby import export as exports
 from hook.standby import inheriting, kept_export, publishing
@@ -64,7 +64,9 @@ class Site(standby_app.Application):
             inheritance.read(self.peers.state()), self.given, has_relation=related is RELATED
         )
         self.node.options = {**self.given, **self.node.inherited}
-        self.node.state.settings = resolution.resolve(self.node.options, {}, (), "etcd")
+        self.node.state.settings = config_rollout.read_settings(
+            self.node.options, self.peers, "etcd"
+        )
         remotes.record_encryption(self.model, self.node)
         self.first, self.second = remotes.choose(self.model, self.node, related)
         return self
@@ -116,6 +118,22 @@ def test_export_alone_gives_the_remotes_and_options(primary, heir):
     assert (new.node.settings.quota_bytes, new.node.settings.authentication) == (1 << 34, True)
     assert new.node.settings.cluster_name.startswith(f"{standby_app.FOLDER}-")
     assert not new.node.settings.problems
+
+
+def test_refused_value_falls_back_to_the_inherited_value(primary, heir):
+    new = heir(primary.save()).configure({"quota-backend-bytes": -1})
+    settings = new.node.settings
+    assert settings.quota_bytes == 1 << 34 and settings.list_problems("quota-backend-bytes")
+    stored = inheritance.read(new.peers.state())
+    assert inheritance.select_to_keep(stored, new.node.inherited, settings) == stored
+    new.configure({"quota-backend-bytes": 1 << 35})
+    kept = inheritance.select_to_keep(stored, new.node.inherited, new.node.settings)
+    assert stored.keys() - kept.keys() == {"quota-backend-bytes"}
+
+
+def test_refused_new_remote_does_not_fall_back_to_the_inherited_remote(primary, heir):
+    new = heir(primary.save()).configure({"backup-remote": "far:new", "cluster-name": "a b?"})
+    assert new.node.settings.problems and not new.node.settings.backup_remote
 
 
 @pytest.mark.parametrize("option", ["rclone-config", "backup-passphrase"])

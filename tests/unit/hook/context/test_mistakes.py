@@ -75,7 +75,7 @@ def refresh(record: dict, monkeypatch, tmp_path: pathlib.Path, *, before_2_0: bo
     monkeypatch.setattr(keeper_files, "list_old_paths", lambda: [old_file] * before_2_0)
     peers = fake_unit.Peers(app_state={"options": json.dumps(DEFAULTS | record)})
     old_options.convert_options(peers, DEFAULTS | record)
-    return config_rollout.parse_record(config_rollout.CONVERTED.read())
+    return resolution.parse_record(config_rollout.CONVERTED.read())
 
 
 @pytest.fixture(params=["new", "running", "from 1.3", "from 2.0"])
@@ -172,7 +172,7 @@ def test_refresh_from_2_0_keeps_the_default_that_replaced_a_slip(name, monkeypat
 
 def test_stored_record_keeps_its_meaning():
     """This is a record of release 2.1. Every later release must read it in the same way."""
-    record = config_rollout.parse_record(
+    record = resolution.parse_record(
         '{"archive-retention": "2160s", "auto-compaction-retention": "1000", "port": 12379, '
         '"backup-interval": "30s", "backup-retention": "monthly=12 age=30d", '
         '"extra-settings": "cors=\'a b\' max-learners=0"}'
@@ -185,7 +185,7 @@ def test_stored_record_keeps_its_meaning():
 
 @pytest.mark.parametrize("text", ["[]", "{", '{"port": null}', '{"port": "a", "log-level": 7}'])
 def test_damaged_record_stops_nothing(text):
-    found = resolve({"port": 0, "backup-interval": "?"}, config_rollout.parse_record(text))
+    found = resolve({"port": 0, "backup-interval": "?"}, resolution.parse_record(text))
     assert found.port == 2379 and len(found.problems) == 2
 
 
