@@ -56,8 +56,13 @@ class Etcd:
     def members(self, **_: bool) -> types.SimpleNamespace:
         return types.SimpleNamespace(members=())
 
-    def get_prefix(self, *_: object) -> list[types.SimpleNamespace]:
-        return [types.SimpleNamespace(key=k, create_revision=r) for k, r in self.created.items()]
+    def get_prefix(self, prefix: str, limit: int = 0) -> list[types.SimpleNamespace]:
+        keys = sorted(key for key in self.created if key.startswith(prefix.encode()))
+        found = [types.SimpleNamespace(key=key, create_revision=self.created[key]) for key in keys]
+        return found[: limit or None]
+
+    def count(self, prefix: str = "") -> int:
+        return len(self.get_prefix(prefix))
 
     def auth_enabled(self) -> bool:
         return False

@@ -10,7 +10,7 @@ from etcd.changelog import auth
 from etcd.client.api import Client
 
 _MAX_EMPTY = 1 << 20  # bytes; a larger database has had data
-_SAMPLE = 4  # keys to read, which is more than the charm itself stores
+_SAMPLE = 4  # keys to read in addition to the charm's own
 
 
 def is_up_to_date(client: Client, local: str, newest: Manifest, now: float) -> bool:
@@ -49,7 +49,7 @@ class FirstData:
     def poll(self, client: Client, newest: Manifest, now: float) -> None:
         """Look for keys in the cluster that `newest` was taken from."""
         if self.is_awaited(newest):
-            found = client.get_prefix("", _SAMPLE)
+            found = client.get_prefix("", client.count(prefix=CHARM_PREFIX) + _SAMPLE)
             theirs = (each for each in found if not each.key.startswith(CHARM_PREFIX.encode()))
             self._revision = min((each.create_revision for each in theirs), default=0)
             self._cluster_id = newest.cluster_id

@@ -396,6 +396,15 @@ def test_first_data_is_backed_up_within_ten_minutes(tmp_path, monkeypatch, cron)
         assert unit.advance(540).folder.count == count
 
 
+def test_first_data_is_found_behind_many_of_the_charms_keys(tmp_path, monkeypatch):
+    unit = Unit(tmp_path, monkeypatch)
+    unit.etcd.created = {f"/etcd-charm/reverts/a/{n}".encode(): 2 for n in range(30)}
+    assert unit.advance(60).folder.count == 1
+    unit.etcd.written += 1
+    unit.etcd.created[b"/first"] = unit.etcd.written
+    assert unit.advance(540).folder.count == 2
+
+
 @pytest.mark.parametrize("keys_arrive", [True, False])
 def test_first_backup_waits_for_the_signing_keys(tmp_path, monkeypatch, keys_arrive):
     unit = Unit(tmp_path, monkeypatch)
