@@ -32,7 +32,6 @@ def cluster(juju, etcd_charm) -> Cluster:
     juju.deploy(released_charms.pack(RELEASE_2_0, etcd_charm), "etcd", config=config)
     juju.grant_secret(secret, "etcd")
     cluster = Cluster(juju)
-    cluster.shell(STORE, f"mkdir {COPIES}")
     bucket.use(juju, address)
     juju.config("etcd", {"backup-copy-remote": "vault:copies"})
     cluster.wait_healthy(1)
