@@ -135,7 +135,7 @@ def run(charm: Charm, node: Node, recover: str | None = None) -> UnitStatus:
     found = (*configure_tools(charm, node), storage_problem, clients.problem)
     problems = unit_status.list_problems(node, [each for each in found if each])
     if node.runs("describe_standby") and not problems:
-        plan = describe_standby(plan)
+        plan = describe_standby(node, plan)
     status = report_status(node, plan, certs.status, clients, problems)
     return describe_pause(node, plan, status) if node.runs("describe_pause") else status
 
@@ -351,11 +351,13 @@ def report_status(
     return structs.replace(status, advisories=advisory.rank(found))
 
 
-def describe_standby(plan: Plan) -> Plan:
+def describe_standby(node: Node, plan: Plan) -> Plan:
     """Return the plan with the keeper's findings as the status of an installed standby."""
     if plan.state is not State.STANDBY:
         return plan
-    reason, message = standby_unit.describe(standby_status.FILE.read())
+    found = standby_status.FILE.read()
+    reason, message = standby_unit.describe(found)
+    message += standby_unit.suggest_copy(node, found)
     return structs.replace(plan, state=State(reason), message=message)
 
 

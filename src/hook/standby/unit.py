@@ -105,3 +105,15 @@ def describe(found: StandbyStatus, now: float = 0.0) -> tuple[str, str]:
         warning = "the export is out of date. Run export-credentials on the primary"
     message = "; ".join(filter(None, (problem, found.summary(now), warning)))
     return reason, f"Standby: {message}"
+
+
+def suggest_copy(node: Node, found: StandbyStatus) -> str:
+    """Return advice to use the export's second remote if the first gives no backup, or "".
+
+    Only the operator can know that the first remote is lost. It may hold newer writes.
+    """
+    copy = node.inherited.get(inheritance.COPY)
+    if not copy or found.backup or not (found.remote_error or found.shortfall):
+        return ""
+    command = inheritance.format_command(node.application, {inheritance.REMOTE: copy})
+    return f". If the backups there are lost, use the second remote: `{command}`"

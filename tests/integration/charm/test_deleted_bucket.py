@@ -61,14 +61,11 @@ def test_export_alone_recovers_from_the_copy(cluster: Cluster, export: str, copi
     juju.deploy(etcd_charm, "heir", to="2", config={"standby-of": export})
     juju.grant_secret(export, "heir")
     heir = Cluster(juju, "heir")
+    heir.says("heir/0", "`juju config heir backup-remote=vault:copies`", 60)
+    juju.config("heir", {"backup-remote": "vault:copies"})
     heir.says("heir/0", "proven at", 60)
     eventually(lambda: heir.run("promote").results["obstacles"] == "none", 100, every=10)
     heir.run("promote", confirm=True)
-    eventually(lambda: heir.serves("heir/0"), 60, 3)
-    assert heir.get("/kept") == "yes"
-    heir.says("heir/0", "no such bucket", 60)
-
-    heir.shell(STORE, f"mkdir {bucket.FOLDER} && systemctl kill --signal=HUP s3")
-    heir.wait_healthy(1)
+    assert heir.wait_healthy(1).get("/kept") == "yes"
     protection.write_and_await_promise(heir, "/again")
     assert heir.failed_hooks() == []

@@ -14,6 +14,7 @@ from backup import keeper_files
 from backup.remote import selection, settings
 from backup.remote.selection import Choice, RemoteState
 from backup.standby import updates
+from backup.standby.status import StandbyStatus
 from cluster.model.advisory import Advisory, Topic
 from cluster.model.generation import Generation, Source
 from commands.roles import export_credentials
@@ -25,6 +26,7 @@ from hook.context import config_rollout, inheritance
 from hook.reconcile import fast_path
 from hook.standby import export as exports
 from hook.standby import inheriting, kept_export, publishing
+from hook.standby import unit as standby_unit
 from hook.standby.export import Export
 from support import standby_app, state_files
 from support.any_record import replace
@@ -129,6 +131,22 @@ def test_refused_value_falls_back_to_the_inherited_value(primary, heir):
     new.configure({"quota-backend-bytes": 1 << 35})
     kept = inheritance.select_to_keep(stored, new.node.inherited, new.node.settings)
     assert stored.keys() - kept.keys() == {"quota-backend-bytes"}
+
+
+@pytest.mark.parametrize(
+    ("found", "is_advised"),
+    [
+        (StandbyStatus(remote_error="no connection"), True),
+        (StandbyStatus(shortfall="the folder has no backup"), True),
+        (StandbyStatus(remote_error="no connection", backup="mirrored"), False),
+        (StandbyStatus(), False),
+    ],
+)
+def test_second_remote_is_suggested_only_without_a_backup(primary, heir, found, is_advised):
+    new = heir(primary.save())
+    copy = primary.second.settings.path
+    assert (f"backup-remote={copy}`" in standby_unit.suggest_copy(new.node, found)) == is_advised
+    assert not standby_unit.suggest_copy(new.configure({"backup-remote": copy}).node, found)
 
 
 def test_refused_new_remote_does_not_fall_back_to_the_inherited_remote(primary, heir):
