@@ -9,10 +9,12 @@ from typing import Any
 import pytest
 
 from cluster.model.mode import Mode, Operation, Stage
+from cluster.model.role_record import RoleRecord
 from cluster.model.unit_record import Boot
 from cluster.model.view import RebootRequest
 from commands.framework.action_base import ActionError
 from commands.members import restart
+from commands.roles import reinstate
 from hook.reconcile import fast_path
 from machine import procfs
 from relations.peer import schema
@@ -112,3 +114,13 @@ def test_plain_restart_cancels_the_round(paused):
 def test_stored_request_stays_readable():
     text = '{"boots": ["0f3a"], "generation": 2, "units": ["etcd/0"]}'
     assert schema.REBOOT.read_json(text) == RebootRequest(2, ("etcd/0",), ("0f3a",))
+
+
+def test_reinstate_cancels_the_round_that_a_promotion_interrupted():
+    host: Any = Host()
+    restart._restart(host, reboot=True)
+    host.charm = host.node
+    host.role_record = RoleRecord
+    host.proposal = host.set_proposal = host.set_role_record = lambda *_: None
+    reinstate._reinstate(host, confirm=True, force=True)
+    assert host.reboot_request() is None
