@@ -71,8 +71,8 @@ coverage: setup ## Run the unit tests and print the branch coverage of src/
 	@$(AS_OWNER) $(PYTHON) scripts/suite.py run coverage $(PYTEST)
 
 histories: setup ## Run 100,000 random histories each of membership and of backups
-	$(if $(BACKUP_CHECK),,@PYTHONPATH=src:tests $(PYTHON) -m simulation.membership.check $(CHECK))
-	$(if $(CHECK),,@PYTHONPATH=src:tests $(PYTHON) -m simulation.backups $(BACKUP_CHECK))
+	$(if $(BACKUP_CHECK),,@PYTHONPATH=src:tests:scripts $(PYTHON) -m simulation.membership.check $(CHECK))
+	$(if $(CHECK),,@PYTHONPATH=src:tests:scripts $(PYTHON) -m simulation.backups $(BACKUP_CHECK))
 
 mutants: setup ## Count the changes to the backup policies that `make test` notices
 	@PYTHONPATH=src:tests $(PYTHON) -m mutation $(MUTANTS)

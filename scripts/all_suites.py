@@ -31,7 +31,7 @@ TARGETS = (
     *("core-package", "core-26-04", "integration", "juju-four", "faults", "proof"),
 )
 """The make targets to run. `core` is part of `integration`."""
-SINGLE_CHECKS = ("lint", "histories")
+SINGLE_CHECKS = ("lint",)
 """The targets that write no journal themselves. Each counts as one test."""
 SAMPLED = ("faults", "proof")
 SETTINGS = (

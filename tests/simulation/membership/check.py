@@ -1,17 +1,14 @@
 """A model checker that plays random histories of faults and operations, with interleaved hooks.
 
-python -m simulation.membership.check --histories 100000
+`make histories` runs it.
 """
 
 from __future__ import annotations
 
-import argparse
-import collections
-import multiprocessing
+import functools
 import random
 import re
 import sys
-import time
 from typing import TYPE_CHECKING
 
 from cluster import plan as planner
@@ -21,6 +18,7 @@ from cluster.model.upgrade_record import UpgradePhase
 from cluster.model.view import Policy, Releases, View
 from cluster.plan import Plan
 from cluster.upgrade import preflight, rollout
+from simulation import batches
 from simulation.membership import simulator
 from support.any_record import replace
 
@@ -821,27 +819,24 @@ def _history(seed: int, verbs: tuple[str, ...], trace: bool = False) -> History:
     return History(seed, verbs=verbs or verbs_of(seed), trace=trace)
 
 
-def _play(job: tuple[int, tuple[str, ...]]) -> tuple[int, str]:
-    seed, verbs = job
-    try:
-        _history(seed, verbs).run()
-    except simulator.Violation as violation:
-        return seed, str(violation)
-    except Exception as error:
-        return seed, f"{type(error).__name__}: {error}"
-    return seed, ""
+def _play_batch(verbs: tuple[str, ...], seeds: range) -> batches.Broken:
+    broken = []
+    for seed in seeds:
+        try:
+            _history(seed, verbs).run()
+        except simulator.Violation as violation:
+            broken.append((seed, str(violation)))
+        except Exception as error:
+            broken.append((seed, f"{type(error).__name__}: {error}"))
+    return broken
 
 
 def main() -> int:
     """Play many histories and print the violations."""
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--histories", type=int, default=100_000)
-    parser.add_argument("--first", type=int, default=0, help="first seed")
-    parser.add_argument("--workers", type=int, default=multiprocessing.cpu_count())
+    parser = batches.build_parser(__doc__)
     named = "`mixed`, `takeover`, `pauses`, `defrags`, `reboots`"
     events = f"{named}, or some of these: {', '.join(VERBS)}"
     parser.add_argument("--verbs", default="", help=events)
-    parser.add_argument("--show", type=int, help="print the history of this seed and stop")
     options = parser.parse_args()
     verbs = tuple(filter(None, options.verbs.split(",")))
     if options.show is not None:
@@ -852,21 +847,7 @@ def main() -> int:
             history.world.log(f"VIOLATION {violation}")
         print("\n".join(history.world.trace or ()))
         return 0
-    begin = time.monotonic()
-    broken: list[tuple[int, str]] = []
-    jobs = [(options.first + n, verbs) for n in range(options.histories)]
-    with multiprocessing.Pool(options.workers) as pool:
-        for seed, why in pool.imap_unordered(_play, jobs, chunksize=100):
-            if why:
-                broken.append((seed, why))
-                if len(broken) <= 20:
-                    print(f"seed {seed}: {why}", flush=True)
-    seconds = time.monotonic() - begin
-    print(f"{options.histories} histories in {seconds:.0f} s, {len(broken)} broken")
-    kinds = collections.Counter(why.split(":")[0][:60] for _, why in broken)
-    for kind, count in kinds.most_common():
-        print(f"  {count} {kind}")
-    return 1 if broken else 0
+    return batches.play("membership", functools.partial(_play_batch, verbs), options)
 
 
 if __name__ == "__main__":
