@@ -206,12 +206,12 @@ def test_trap_14_leader_is_notified_of_its_own_peer_app_write(
     leader = prober.leader(NEAR)
     relation = _relation(prober, leader, "mates")
     mark = prober.mark()
-    prober.run_steps(leader, ["relation-set", "--app", "-r", relation, "told=everyone"])
+    prober.run_steps(leader, ["relation-set", "--app", "-r", relation, "audience=everyone"])
     for unit in prober.units(NEAR):
         event = prober.expect(unit, "mates-relation-changed", mark)
         assert event.env["JUJU_REMOTE_UNIT"] == ""
         assert event.env["JUJU_REMOTE_APP"] == NEAR
-        assert event.remote_app["told"] == "everyone"
+        assert event.remote_app["audience"] == "everyone"
     prober.settle()
 
 
@@ -223,13 +223,13 @@ def test_access_to_own_app_databag_depends_on_leadership(
     source = _relation(prober, leader, "source")
     mates = _relation(prober, leader, "mates")
     _write_greeting(prober)
-    prober.run_steps(leader, ["relation-set", "--app", "-r", mates, "told=everyone"])
+    prober.run_steps(leader, ["relation-set", "--app", "-r", mates, "audience=everyone"])
     words = ("relation-get", "--format=json", "--app")
     assert prober.tool_json(leader, *words, "-r", source, "-", NEAR)["greeting"] == "hello"
     code, _, error = prober.run_tool(other, *words, "-r", source, "-", NEAR)
     if not prober.behaviour.reads_own_app_databag:
         assert (code, "permission denied" in error) == (1, True)
-    assert prober.tool_json(other, *words, "-r", mates, "-", NEAR)["told"] == "everyone"
+    assert prober.tool_json(other, *words, "-r", mates, "-", NEAR)["audience"] == "everyone"
     code, _, error = prober.run_tool(other, "relation-set", "--app", "-r", mates, "a=b")
     assert (code, error.strip()) == (1, "ERROR cannot write relation settings")
 

@@ -207,7 +207,7 @@ Packages http://mirror/debian/ bookworm-updates bookworm-updates main Debian
 
 
 @pytest.mark.parametrize(
-    ("host", "suite", "told", "found"),
+    ("host", "suite", "output", "found"),
     [
         (
             "noble",
@@ -238,10 +238,10 @@ Packages http://mirror/debian/ bookworm-updates bookworm-updates main Debian
     ],
 )
 def test_third_party_apt_sources_are_ignored(
-    host: str, suite: str, told: str, found: list[str], monkeypatch: pytest.MonkeyPatch
+    host: str, suite: str, output: str, found: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(system, "os_release", lambda: {"VERSION_CODENAME": host})
-    monkeypatch.setattr(system, "run", lambda *_, **__: told)
+    monkeypatch.setattr(system, "run", lambda *_, **__: output)
     distribution = "ubuntu" if host == "noble" else "debian"
     sources = package_sources.for_image(image_recipe.Recipe(distribution, suite, "amd64"))
     assert [f"{source.uri} {source.suite}" for source in sources] == found

@@ -163,14 +163,14 @@ class StoreProxy:
     def _no_md5(self, value: str) -> str:
         """Return an opaque replacement for an ETag, and remember the original."""
         real = value.replace("&#34;", "").replace("&quot;", "").strip('"')
-        told = hashlib.sha256(real.encode()).hexdigest()[:32]
-        self._real[told] = real
-        return told
+        altered = hashlib.sha256(real.encode()).hexdigest()[:32]
+        self._real[altered] = real
+        return altered
 
     def restored(self, body: bytes) -> bytes:
         """Return a client's list of upload parts with the original ETags."""
-        for told, real in list(self._real.items()):
-            body = body.replace(told.encode(), real.encode())
+        for altered, real in list(self._real.items()):
+            body = body.replace(altered.encode(), real.encode())
         return body
 
     def _moved(self, match: re.Match[bytes]) -> bytes:
@@ -206,13 +206,13 @@ class _Handler(http.server.BaseHTTPRequestHandler):
             return
         if self.proxy.versioned and self.command in ("PUT", "POST"):
             given.append(("x-amz-version-id", "version-1"))
-        told = [(n, self.proxy.altered(n, v)) for n, v in given if n.lower() not in _HOP]
+        passed_on = [(n, self.proxy.altered(n, v)) for n, v in given if n.lower() not in _HOP]
         lengths = [v for n, v in given if n.lower() == "content-length"]
         if self.command == "HEAD":
-            self._answer(status, [*told, ("Content-Length", (lengths or ["0"])[0])], None)
+            self._answer(status, [*passed_on, ("Content-Length", (lengths or ["0"])[0])], None)
             return
         kind = next((v for n, v in given if n.lower() == "content-type"), "")
-        self._answer(status, told, self.proxy.listed(body) if "xml" in kind else body)
+        self._answer(status, passed_on, self.proxy.listed(body) if "xml" in kind else body)
 
     def _names_object(self) -> bool:
         return "/" in self.path.partition("?")[0].strip("/")

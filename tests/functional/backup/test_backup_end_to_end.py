@@ -423,8 +423,8 @@ def provers(folder: pathlib.Path) -> set[int]:
     found = set()
     for process in pathlib.Path("/proc").glob("[0-9]*"):
         with contextlib.suppress(OSError):
-            told = (process / "cmdline").read_text(errors="replace")
-            place = re.search(r"--config-file\0/proc/self/(fd/\d+)/", told)
+            cmdline = (process / "cmdline").read_text(errors="replace")
+            place = re.search(r"--config-file\0/proc/self/(fd/\d+)/", cmdline)
             if place and (process / place[1]).readlink().is_relative_to(folder):
                 found.add(process.stat().st_uid)
     return found

@@ -42,9 +42,9 @@ def test_remote_check_passes_and_leaves_no_object(any_remote):
 
 def test_uploaded_file_downloads_unchanged(any_remote, tmp_path):
     data = blob(tmp_path / "up", 12_000_000)
-    told: list[tuple[int, int]] = []
-    any_remote.put(tmp_path / "up", "a/b/file.db", progress=lambda *t: told.append(t))
-    assert told[-1] == (len(data), len(data))
+    reports: list[tuple[int, int]] = []
+    any_remote.put(tmp_path / "up", "a/b/file.db", progress=lambda *t: reports.append(t))
+    assert reports[-1] == (len(data), len(data))
     (entry,) = any_remote.list()
     assert (entry.name, entry.size) == ("a/b/file.db", len(data))
     assert abs(entry.modified - time.time()) < 3600
@@ -291,10 +291,10 @@ def test_peer_downloads_a_shared_file(authority, tmp_path):
         )
         assert (tmp_path / "rest").read_bytes() == data
         elsewhere = served.url.replace("snapshot.db", "key.pem")
-        believed = ssl.create_default_context(cafile=str(authority.pem))
-        believed.load_cert_chain(other.cert, other.key)
+        context = ssl.create_default_context(cafile=str(authority.pem))
+        context.load_cert_chain(other.cert, other.key)
         with pytest.raises(urllib.error.HTTPError, match="404") as missing:
-            urllib.request.urlopen(elsewhere, context=believed, timeout=10)
+            urllib.request.urlopen(elsewhere, context=context, timeout=10)
         missing.value.close()
         stranger = signing.Authority(tmp_path, "stranger").issue("unit-9")
         with pytest.raises(RemoteError) as caught:

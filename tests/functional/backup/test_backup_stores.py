@@ -147,10 +147,10 @@ def test_bulk_delete_starts_few_rclone_processes(odd, bucket, tmp_path: pathlib.
 
 
 @pytest.mark.parametrize(
-    ("message", "told"), [("protected by object lock", False), ("Access Denied", True)]
+    ("message", "is_reported"), [("protected by object lock", False), ("Access Denied", True)]
 )
 def test_snapshot_is_kept_when_its_manifest_is_locked(
-    odd, bucket, tmp_path: pathlib.Path, message, told
+    odd, bucket, tmp_path: pathlib.Path, message, is_reported
 ):
     far = reach(odd, bucket)
     there = old_backups(far, tmp_path, 8)
@@ -158,6 +158,6 @@ def test_snapshot_is_kept_when_its_manifest_is_locked(
     listing, kept = catalog.read(), f"{there[4]}.json"
     odd.refusals = [store_proxy.Refusal("DELETE", 403, "AccessDenied", message, kept)]
     removed, stays = retention.delete_backups(catalog, listing, there)
-    assert (removed, bool(stays)) == (set(there) - {there[4]}, told)
+    assert (removed, bool(stays)) == (set(there) - {there[4]}, is_reported)
     left = catalog.read()
     assert ([manifest.id for manifest in left.manifests], left.problems) == ([there[4]], ())

@@ -48,12 +48,12 @@ def test_weak_ciphers_are_rejected(cluster, port):
 
 def test_minimum_of_tls_1_3_rejects_tls_1_2(cluster):
     """An older etcd ignores the option and still accepts TLS 1.2, so the charm rejects it."""
-    told = etcd_config.unsupported_reason(
+    problem = etcd_config.unsupported_reason(
         cluster.bootstrap(3, tls_min_version="TLS1.3").nodes[0].config
     )
     node = cluster.nodes[0]
     refuses = not any(spoken(cluster, url, "-tls1_2") for url in (node.client_url, node.peer_url))
-    assert refuses is not bool(told), told
+    assert refuses is not bool(problem), problem
     for url in (node.client_url, node.peer_url):
         assert spoken(cluster, url, "-tls1_3").startswith("TLS_")
     assert all(member.healthy for member in cluster.client().observe().members)
@@ -61,7 +61,7 @@ def test_minimum_of_tls_1_3_rejects_tls_1_2(cluster):
 
 
 @pytest.mark.parametrize(
-    ("version", "told"),
+    ("version", "problem"),
     [
         ((3, 4, 24), "3.4.25"),
         ((3, 4, 25), ""),
@@ -70,9 +70,9 @@ def test_minimum_of_tls_1_3_rejects_tls_1_2(cluster):
         ((3, 6, 0), ""),
     ],
 )
-def test_minimum_of_tls_1_3_needs_a_recent_etcd_patch_release(cluster, version, told):
+def test_minimum_of_tls_1_3_needs_a_recent_etcd_patch_release(cluster, version, problem):
     config = replace(cluster.node().config, version=version)
     assert etcd_config.unsupported_reason(config) == ""
     strict = replace(config, tls_min_version="TLS1.3")
     found = etcd_config.unsupported_reason(strict)
-    assert told in found and bool(found) == bool(told)
+    assert problem in found and bool(found) == bool(problem)

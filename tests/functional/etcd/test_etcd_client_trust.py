@@ -33,7 +33,7 @@ class Served:
         self._publish("peer", self.ours.peer.sign("etcd-0", LOOPBACK), self.ours.peer.ca)
         both = certificate.bundle(self.ours.client.ca, self.outside.ca)
         self._publish("server", self.outside.sign("etcd-0-1a2b3c4d", LOOPBACK), both)
-        self.believe(self.ours.client.ca)
+        self.trust(self.ours.client.ca)
         self.node = etcd_cluster.Node("etcd-0", cluster.folder / "0", self.tls("peer"))
         cluster.nodes.append(self.node)
         self.node.config = replace(
@@ -49,7 +49,7 @@ class Served:
     def _publish(self, name: str, pair: Pair, ca: bytes) -> None:
         self.disk.publish(name, pair.cert, pair.key, ca)
 
-    def believe(self, ca: bytes) -> None:
+    def trust(self, ca: bytes) -> None:
         """Make the member trust client certificates from the CAs in this bundle."""
         self._publish("gateway", self.ours.client.sign("", (), Usage.CLIENT), ca)
 
@@ -129,7 +129,7 @@ def test_external_ca_clients_are_rejected(served, name):
 
 @pytest.mark.parametrize("name", ["root", "reader"])
 def test_clients_of_external_ca_are_trusted_when_option_is_set(served, name):
-    served.believe(certificate.bundle(served.ours.client.ca, served.outside.ca))
+    served.trust(certificate.bundle(served.ours.client.ca, served.outside.ca))
     served.start()
     stranger = served.of(served.outside, name)
     assert served.ctl(stranger, "put", "key", "value").stdout == "OK\n"

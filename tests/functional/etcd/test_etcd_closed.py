@@ -28,12 +28,12 @@ def restored(cluster):
 
 def etcdctl(restored: Restored, tls: pem_files.TLSFiles, *arguments: str, patience: int = 60):
     """Return the result of a request from a client that also trusts this server."""
-    believes = restored.cluster.folder / "believes.pem"
-    believes.write_bytes(restored.ours.client.ca + restored.ours.peer.ca)
+    trusted = restored.cluster.folder / "trusted.pem"
+    trusted.write_bytes(restored.ours.client.ca + restored.ours.peer.ca)
     return subprocess.run(
         [
             str(service.binary("etcdctl")), f"--endpoints={restored.nodes[0].client_url}",
-            f"--cacert={believes}", f"--cert={tls.cert}", f"--key={tls.key}",
+            f"--cacert={trusted}", f"--cert={tls.cert}", f"--key={tls.key}",
             f"--dial-timeout={patience}s", f"--command-timeout={patience}s", *arguments,
         ],
         capture_output=True, text=True, timeout=3 * patience, check=False,

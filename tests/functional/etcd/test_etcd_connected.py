@@ -33,9 +33,9 @@ def members(cluster):
     for node in [cluster.node(gateway=True) for _ in range(3)]:
         reached = node.peer_url.replace("127.0.0.1", NAME)
         node.config = replace(node.config, advertise_peer_urls=(reached,))
-    told = ",".join(f"{n.name}={n.config.advertise_peer_urls[0]}" for n in cluster.nodes)
+    members = ",".join(f"{n.name}={n.config.advertise_peer_urls[0]}" for n in cluster.nodes)
     for node in cluster.nodes:
-        node.start(initial_cluster=told, token="t", initial=InitialClusterState.NEW)
+        node.start(initial_cluster=members, token="t", initial=InitialClusterState.NEW)
     cluster.await_healthy()
     return cluster
 

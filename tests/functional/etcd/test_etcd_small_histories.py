@@ -57,12 +57,12 @@ class Played:
         for write in writes:
             if self._write(write) > self.last:
                 while not (
-                    told := protowire.get_repeated_bytes(
+                    encoded := protowire.get_repeated_bytes(
                         watch.responses.get(timeout=waiting.TIMEOUT)[1], 11
                     )
                 ):
                     pass
-                self.events.append(told)
+                self.events.append(encoded)
         watch.close()
         online.snapshot(self.folder / "after", durable=False)
 
@@ -87,12 +87,12 @@ class Played:
         shutil.copyfile(self.folder / "after", self.path)
         replay.truncate(self.path, revision)
 
-    def roll(self, revision: int, events: list[list[bytes]] | None = None, **told: Any) -> None:
-        archived, told = self.folder / "segment", {"cluster_id": self.cluster_id, **told}
-        writer = segment.SegmentWriter(archived, told["cluster_id"], self.first)
+    def roll(self, revision: int, events: list[list[bytes]] | None = None, **header: Any) -> None:
+        archived, header = self.folder / "segment", {"cluster_id": self.cluster_id, **header}
+        writer = segment.SegmentWriter(archived, header["cluster_id"], self.first)
         try:
             for each in events or self.events:
-                writer.add(1, watch_messages.response(*each, **told))
+                writer.add(1, watch_messages.response(*each, **header))
             writer.finish(segment.Header(0, 1, "3", 1, "t"))
         finally:
             writer.discard()
@@ -109,11 +109,11 @@ class Played:
 def test_replay_matches_hash_at_every_revision(member, writes):
     played = Played(member, writes)
     for revision in range(played.first, played.last + 1):
-        told = played.hashed(revision)
+        live = played.hashed(revision)
         for make in (played.cut, played.roll):
             make(revision)
             assert snapshot.revision(played.path) == revision
-            assert kv_hash.matches_hash(played.path, revision, told.compact_revision, told.hash)
+            assert kv_hash.matches_hash(played.path, revision, live.compact_revision, live.hash)
 
 
 HASH = "does not match the hash"
@@ -143,14 +143,14 @@ def test_altered_archive_is_rejected(member, name):
     segment: Any = types.SimpleNamespace(name="segment", last=played.last)
     plan = RebuildPlan(played.last, base, (segment,))
 
-    def restore(events: list[list[bytes]], **told: Any) -> None:
-        played.roll(played.last, events, **told)
+    def restore(events: list[list[bytes]], **header: Any) -> None:
+        played.roll(played.last, events, **header)
         rebuild._check_hash(played.path, plan, [played.hashed(played.last)], rebuild.SNAPSHOTS)
 
     restore(played.events)
-    alter, told, words = ALTERED[name]
+    alter, header, words = ALTERED[name]
     with pytest.raises(DamagedError if words == HASH else errors.ArchiveError, match=words):
-        restore(alter(*played.events), **told)
+        restore(alter(*played.events), **header)
 
 
 def test_bbolt_branch_page_with_one_child_is_rejected(member):

@@ -68,4 +68,4 @@ def test_write_by_another_client_is_reported(cluster, writing):
             online.put(key, "foreign")
         time.sleep(0.05)
     writing.stop()
-    assert any(key in told for key in keys for told in writing.refused)
+    assert any(key in refusal for key in keys for refusal in writing.refused)

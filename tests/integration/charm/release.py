@@ -71,11 +71,11 @@ def running(cluster: Cluster) -> dict[str, str]:
 
 def versions(cluster: Cluster) -> set[str]:
     """Return the etcd versions that the units run, with "" for a unit whose etcd is stopped."""
-    told = cluster.everywhere(
+    reported = cluster.everywhere(
         "$(readlink -f /proc/$(systemctl show etcd -p MainPID --value)/exe) --version "
         "| sed -n 's/^etcd Version: //p'"
     )
-    return set(told.values())
+    return set(reported.values())
 
 
 def renamed(path: pathlib.Path, folder: pathlib.Path, version: str) -> pathlib.Path:

@@ -146,10 +146,10 @@ def test_credentials_readme_commands_work(cluster: Cluster, tmp_path: pathlib.Pa
     lines = [line.strip() for line in (where / "README").read_text().splitlines()]
     pasted = [line for line in lines if line.startswith((". ./env", "etcdctl "))]
     assert len(pasted) == 6
-    for told, shell in (("hello", pasted[:-1]), ("etcd-0", pasted[-1:])):
+    for expected, shell in (("hello", pasted[:-1]), ("etcd-0", pasted[-1:])):
         printed = run_on_host("bash", "-ec", "\n".join([f"cd {where}", *shell]))
         assert printed.returncode == 0, printed.stderr
-        assert told in printed.stdout
+        assert expected in printed.stdout
     key = run_on_host("openssl", "pkey", "-in", f"{where}/client.key", "-noout", "-text")
     assert "3072 bit" in key.stdout
 
@@ -322,7 +322,7 @@ def test_credentials_tarball_is_private(cluster: Cluster):
 
 def verified(cluster: Cluster, name: str) -> bool:
     """Return whether every unit's server certificate is valid for this host name."""
-    told = [
+    outputs = [
         cluster.shell(
             unit,
             f"echo | openssl s_client -connect {cluster.address(unit)}:2379 -CAfile {TLS}/ca.pem "
@@ -331,7 +331,7 @@ def verified(cluster: Cluster, name: str) -> bool:
         )
         for unit in cluster.units()
     ]
-    return all("Verify return code: 0 (ok)" in each for each in told)
+    return all("Verify return code: 0 (ok)" in each for each in outputs)
 
 
 def test_extra_sans_apply_without_restart(

@@ -34,7 +34,7 @@ def cluster(juju, etcd_charm, pack_charm, charms, on_minijuju, tmp_path_factory)
     return Cluster(juju).wait_healthy(2)
 
 
-def told(cluster: Cluster) -> dict[str, dict[str, str]]:
+def read_published(cluster: Cluster) -> dict[str, dict[str, str]]:
     """Return the databag that each unit publishes to the related application."""
     shown = json.loads(cluster.juju.cli("show-unit", "user/0", "--format", "json"))
     relation = next(r for r in shown["user/0"]["relation-info"] if r["endpoint"] == "db")
@@ -43,7 +43,7 @@ def told(cluster: Cluster) -> dict[str, dict[str, str]]:
 
 def published(cluster: Cluster) -> dict[str, str]:
     """Return the CA bundle that each unit publishes to the related application, as PEM."""
-    return {name: data.get("client_ca", "") for name, data in told(cluster).items()}
+    return {name: data.get("client_ca", "") for name, data in read_published(cluster).items()}
 
 
 def root(cluster: Cluster) -> str:
@@ -177,7 +177,7 @@ def test_removed_relation_revokes_its_certificate(
     unit = cluster.leader()
     files = {"ca": "client_ca", "cert": "client_cert", "key": "client_key"}
     for name, key in files.items():
-        text = base64.b64encode(told(cluster)[unit][key].encode()).decode()
+        text = base64.b64encode(read_published(cluster)[unit][key].encode()).decode()
         cluster.shell(unit, f"umask 77; echo {text} | base64 -d > /run/user-{name}.pem")
     own = "--cacert=/run/user-ca.pem --cert=/run/user-cert.pem --key=/run/user-key.pem"
     endpoints = ",".join(cluster.endpoints())

@@ -242,10 +242,10 @@ def no_data_left(lab: labs.Lab) -> None:
 
     def wait() -> bool:
         units = lab.cluster.units()
-        told = all("install" not in u.workload_status.message.lower() for u in units.values())
+        set_up = all("install" not in u.workload_status.message.lower() for u in units.values())
         return (
             len(units) == 3
-            and told
+            and set_up
             and all(u.juju_status.current == "idle" for u in units.values())
         )
 

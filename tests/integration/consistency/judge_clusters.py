@@ -319,13 +319,13 @@ def _add(
     if other is None:
         cluster.writes[revision] = Write(revision, changes, operation, at)
         return
-    told = (other.operation, operation)
+    conflicting = (other.operation, operation)
     facts.findings.append(
         Finding(
             Verdict.SAME_REVISION,
             f"two writes have revision {revision} of cluster {cluster}",
             at,
-            tuple(f"{o.client}: {o.kind.value} {o.key} = {o.value}" for o in told if o),
+            tuple(f"{o.client}: {o.kind.value} {o.key} = {o.value}" for o in conflicting if o),
         )
     )
 

@@ -319,7 +319,7 @@ class Basis:
         cluster, said = self.cluster, self.cluster.announcement
         parent = cluster.parent
         assert parent is not None
-        told = said.lost if said is not None else None
+        limit = said.lost if said is not None else None
         before = next(
             c for c in reversed(self.facts.clusters[: cluster.place]) if c.place not in undone
         )
@@ -328,13 +328,13 @@ class Basis:
             f"revision {revision} of {older}: {o.kind.value} {o.key}"
             for older, upto in _lineage(before)
             for o, revision in ((o, o.header.revision) for o in older.acks if o.header)
-            if kept.get(older.id, 0) < revision <= (upto if told is None else min(upto, told))
+            if kept.get(older.id, 0) < revision <= (upto if limit is None else min(upto, limit))
         ]
         if not lost:
             return []
         words = "nothing was said to be lost"
-        if told is not None:
-            words = f"only what came after revision {told} was said to be lost"
+        if limit is not None:
+            words = f"only what came after revision {limit} was said to be lost"
         sentence = f"cluster {cluster} lacks {len(lost)} acknowledged writes, and {words}"
         return [Finding(Verdict.LOST, sentence, cluster.first, shorten(lost))]
 
@@ -369,22 +369,24 @@ def machines(facts: Facts, bounds: Bounds) -> list[Finding]:
         if probe.answered and probe.cluster_id and probe.at >= history.ended - bounds.quiet:
             ids[probe.cluster_id] = probe.unit
     if len(ids) > 1:
-        told = ", ".join(f"{id_:x} on {unit}" for id_, unit in ids.items())
-        sentence = f"{len(ids)} clusters run at the end: {told}"
+        listed = ", ".join(f"{id_:x} on {unit}" for id_, unit in ids.items())
+        sentence = f"{len(ids)} clusters run at the end: {listed}"
         found.append(Finding(Verdict.RECORDS, sentence, history.ended))
     return found
 
 
 def _wrong(machine: records.Machine, newest: records.Machine) -> list[str]:
     """Return the problems of one machine, compared with the newest record on any machine."""
-    told: list[str] = []
+    problems: list[str] = []
     if machine.etcd_running and machine.data_token and machine.data_token != newest.token:
-        told.append(
+        problems.append(
             f"{machine.unit} runs data of generation {machine.data_generation} "
             f"({machine.data_token}), and generation {newest.number} is committed"
         )
     if not machine.removed and machine.number < newest.number:
-        told.append(f"{machine.unit} knows generation {machine.number}, and not {newest.number}")
+        problems.append(
+            f"{machine.unit} knows generation {machine.number}, and not {newest.number}"
+        )
     if not machine.removed and machine is newest and not machine.confirmed:
-        told.append(f"generation {machine.number} is neither confirmed nor rolled back")
-    return told
+        problems.append(f"generation {machine.number} is neither confirmed nor rolled back")
+    return problems

@@ -258,13 +258,13 @@ def fooled(streams: list[Stream], facts: Facts, bounds: Bounds) -> list[Finding]
             f"watcher {stream.watcher} resumed at revision {stream.asked} of cluster "
             f"{stream.home:x}, and cluster {stream.cluster_id:x} accepted it"
         )
-        evidence = f"the stream lasted for {lasted:.1f} s and told of {len(stream.keys)} revisions"
+        evidence = f"the stream lasted {lasted:.1f} s and reported {len(stream.keys)} revisions"
         found.append(Finding(Verdict.FOOLED, sentence, stream.opened, (evidence,)))
         missed = _missed(stream, facts.cluster(stream.cluster_id), bounds)
         if missed:
             sentence = (
                 f"watcher {stream.watcher} never got {len(missed)} acknowledged writes of cluster "
-                f"{stream.cluster_id:x}, which accepted it and told it of later revisions"
+                f"{stream.cluster_id:x}, which accepted it and sent it later revisions"
             )
             at = missed[0].answered or 0
             lines = shorten([f"{o.kind.value} {o.key} at {o.answered:.3f}" for o in missed])

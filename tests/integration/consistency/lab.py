@@ -373,8 +373,8 @@ class Lab:
     def settle(self, count: int, timeout: float = 240) -> bool:
         """Wait until `count` units are healthy, and record a complaint if they are not."""
         if not self.healthy(count, timeout):
-            told = {name: u.workload_status.message for name, u in self.cluster.units().items()}
-            self.complain(f"{count} units are not healthy within {timeout:g} s: {told}")
+            shown = {name: u.workload_status.message for name, u in self.cluster.units().items()}
+            self.complain(f"{count} units are not healthy within {timeout:g} s: {shown}")
             return False
         return True
 
@@ -437,10 +437,10 @@ class Lab:
         for name, unit in units.items():
             if unit.public_address:
                 self.places[name] = Place(unit.machine, unit.public_address)
-            told = f"{unit.workload_status.current}: {unit.workload_status.message}"
-            if self._traffic is None or self._last_statuses.get(name) == told:
+            shown = f"{unit.workload_status.current}: {unit.workload_status.message}"
+            if self._traffic is None or self._last_statuses.get(name) == shown:
                 continue
-            self._last_statuses[name] = told
+            self._last_statuses[name] = shown
             words = unit.workload_status
             self._traffic.record(records.Status(at, name, words.current, words.message))
         if self._traffic is not None:
@@ -458,22 +458,22 @@ class Lab:
         removed = unit not in living
         try:
             script = f"sudo sh -c {shlex.quote(READ_MACHINE)}"
-            told = json.loads(self.juju.ssh(place.machine, script))
+            facts = json.loads(self.juju.ssh(place.machine, script))
         except jubilant.CLIError, ValueError, OSError:
             return records.Machine(unit, removed=removed, reachable=False)
-        stamp = told["stamp"] or {}
+        stamp = facts["stamp"] or {}
         known = self.record() if not removed and living else {}
         return records.Machine(
             unit,
             removed=removed,
-            etcd_running=told["running"],
+            etcd_running=facts["running"],
             number=known.get("number", 0),
             token=known.get("token", ""),
             confirmed=known.get("confirmed", False),
             data_token=stamp.get("token", ""),
             data_generation=stamp.get("generation", 0),
             cluster_id=self._answers(unit),
-            kept=tuple(records.Kept(each["token"], each["generation"]) for each in told["kept"]),
+            kept=tuple(records.Kept(each["token"], each["generation"]) for each in facts["kept"]),
         )
 
     def _answers(self, unit: str) -> int:

@@ -165,9 +165,9 @@ def plot(rows: Iterable[Row]) -> str:
         for row in its:
             x = left + row.figures.longest_write_gap * scale
             colour = "#c0392b" if row.findings else "#2471a3"
-            told = html.escape(f"{row.label.fault} {row.label.moment}: {row.words}".strip())
+            tooltip = html.escape(f"{row.label.fault} {row.label.moment}: {row.words}".strip())
             parts.append(
                 f'<circle cx="{x:.1f}" cy="{y}" r="4" fill="{colour}" fill-opacity="0.7">'
-                f"<title>{told}</title></circle>"
+                f"<title>{tooltip}</title></circle>"
             )
     return "\n".join([*parts, "</svg>"]) + "\n"

@@ -113,8 +113,8 @@ def _pairs(
                 matrix.deploy(one, left)
             except (jubilant.CLIError, jubilant.WaitError, TimeoutError, AssertionError) as error:
                 pair = left.pop(0)
-                told = f"unsettled: the deployment failed: {error}"[:500]
-                yield page.Row(label_of(pair), (told,), page.NOTHING, 0.0)
+                verdict = f"unsettled: the deployment failed: {error}"[:500]
+                yield page.Row(label_of(pair), (verdict,), page.NOTHING, 0.0)
                 continue
             while left:
                 pair = left.pop(0)

@@ -47,7 +47,7 @@ def test_reattached_disks_restore_the_cluster(
     for disk in others:
         cluster.juju.add_unit("etcd", attach_storage=disk)
     cluster.wait_healthy(3, timeout=600)
-    where = tmp_path / "anew"
+    where = tmp_path / "again"
     where.mkdir()
     with cluster.writing(where) as writing:
         eventually(lambda: len(writing.writes) > 100)

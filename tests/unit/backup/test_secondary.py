@@ -54,8 +54,8 @@ def test_selecting_a_copy_needs_its_id_while_primary_is_down():
     one, two, _ = backups()
     found = secondary.read(UnreachableFolder(listed()), Folder(listed(one, two)))
     assert found.manifests == (one, two) and found.primary_error == "far cannot be reached"
-    told = {each["copy"] for each in output.records(found)}
-    assert told == {"yes"}, "backups on an unreachable remote must not be shown as lost"
+    shown = {each["copy"] for each in output.records(found)}
+    assert shown == {"yes"}, "backups on an unreachable remote must not be shown as lost"
     assert select(found, two.id) == two
     for wanted in ("latest", "proven"):
         with pytest.raises(BackupError, match="list-backups"):

@@ -165,10 +165,10 @@ def restored_from_nothing(me: int = 0) -> View:
 def test_overdue_restore_blocks_if_no_unit_has_old_data():
     v = restored_from_nothing()
     assert do(v) == []
-    told = plan.plan(v)
-    assert told.status == "blocked"
-    assert told.state is plan.State.QUORUM_LOST
-    assert "restore again" in told.message
+    planned = plan.plan(v)
+    assert planned.status == "blocked"
+    assert planned.state is plan.State.QUORUM_LOST
+    assert "restore again" in planned.message
     for held in ({"retained": "one"}, {"token": "one"}, {"token": None, "retained": "one"}):
         assert do(changed(v, 2, **held)) == ["Commit"], "one unit has the old data"
     own = replace(v, disk=replace(v.disk, retained=("one",)))

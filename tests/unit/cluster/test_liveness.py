@@ -122,9 +122,9 @@ def test_status_names_missing_replacement_unit(strict: bool) -> None:
     world.elect()
     other = world.add_unit()
     events.run(600, settle=False)
-    told = [p.message for n, p in world.ended.items() if n not in (never.name, other.name)]
-    assert len(told) == 2
-    for message in told:
+    messages = [p.message for n, p in world.ended.items() if n not in (never.name, other.name)]
+    assert len(messages) == 2
+    for message in messages:
         assert f"`juju show-status-log {never.name}`" in message
     world.force_remove(never.name)
     assert events.run(300) <= 60

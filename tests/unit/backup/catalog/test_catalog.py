@@ -267,7 +267,7 @@ def test_partial_owner_file_is_leftover_after_a_day(part):
     later = lsjson.RemoteObject("y", 1, NOW + 2 * 86400)
     old = backup_listing.build_listing([*listed, later], texts(one), NOW + 2 * 86400)
     assert old.leftovers == (f"snapshots/{name}",)
-    assert not [told for told in old.problems if "ignored" in told and "owner" in told]
+    assert not [problem for problem in old.problems if "ignored" in problem and "owner" in problem]
 
 
 def test_only_signed_manifests_are_authentic():
@@ -367,8 +367,8 @@ def test_listing_reports_the_owner():
     found = texts(one) | {owner.FILE: mine.to_json()}
     listing = backup_listing.build_listing(there, found, NOW)
     assert (listing.owner, listing.problems, listing.has_owner_file) == (mine, (), True)
-    garbled = backup_listing.build_listing(there, {**found, owner.FILE: "{"}, NOW)
-    assert garbled.owner is None and garbled.has_owner_file and owner.FILE in garbled.problems[0]
+    broken = backup_listing.build_listing(there, {**found, owner.FILE: "{"}, NOW)
+    assert broken.owner is None and broken.has_owner_file and owner.FILE in broken.problems[0]
 
 
 def test_verifying_deleted_backup_leaves_no_manifest():

@@ -89,8 +89,8 @@ def test_listing_shows_label_and_author():
     one, other = manifest(NOW, revision=9), manifest(NOW - 60)
     listing = Listing((one, other), pins={other.id: PIN})
     assert "pinned: before the upgrade (etcd/0)" in list_backups.format_backups(listing)
-    told = {"label": "before the upgrade", "by": "etcd/0", "at": "2026-11-18T11:06:40Z"}
-    assert [each["pinned"] for each in output.records(listing)] == [None, told]
+    expected = {"label": "before the upgrade", "by": "etcd/0", "at": "2026-11-18T11:06:40Z"}
+    assert [each["pinned"] for each in output.records(listing)] == [None, expected]
 
 
 def test_unpin_applies_to_both_remotes(tmp_path):

@@ -235,9 +235,9 @@ def test_restore_target_with_unsigned_segment_is_not_authentic():
     keys = Keys().rotated(1.0)
     ours, forged = segment(51, 60).signed(keys, 2.0), segment(61, 70)
     found = RecoveryPoints(Listing((base(50),), authentic=frozenset({base(50).id})))
-    for way, believed in (((ours,), True), ((ours, forged), False)):
+    for way, is_authentic in (((ours,), True), ((ours, forged), False)):
         moment = RestoreTarget(RebuildPlan(70, base(50), way), found, 0)
-        assert moment.authentic(keys) is believed
+        assert moment.authentic(keys) is is_authentic
         assert not replace(moment, found=held(base(50))).authentic(keys)
 
 
@@ -341,9 +341,9 @@ def test_archive_is_bounded_with_few_backups(
 def test_both_ends_of_reported_range_are_restorable():
     """A backup with no newer revision shows that nothing was written until it was taken."""
     found = held(base(70, at=1065.0), base(50, at=1000.5), segment(51, 70, 1000.5, 1060.2))
-    told = re.findall(r"from (\S+) .* to (\S+) ", found.summary)[0]
-    assert told == ("1970-01-01T00:16:41Z", "1970-01-01T00:17:45Z")
-    for text in told:
+    shown = re.findall(r"from (\S+) .* to (\S+) ", found.summary)[0]
+    assert shown == ("1970-01-01T00:16:41Z", "1970-01-01T00:17:45Z")
+    for text in shown:
         assert found.segment_at(history.parse_time(text, 2000.0)) == found.segments[0]
 
 

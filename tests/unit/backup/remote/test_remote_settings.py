@@ -154,9 +154,9 @@ def test_model_proxy_is_stored_with_the_remote():
         selection.choose(selection.OFF, "a:/x", "[a]\ntype = local\n", proxies=PROXIES),
     ):
         assert chosen.settings is not None
-        told = RemoteSettings.from_json(chosen.settings.to_json())  # as in the keeper
-        assert {k: v.split(",")[0] for k, v in rclones(told).items()} == dict(PROXIES)
-        assert "3128" not in repr(told)
+        reloaded = RemoteSettings.from_json(chosen.settings.to_json())  # as in the keeper
+        assert {k: v.split(",")[0] for k, v in rclones(reloaded).items()} == dict(PROXIES)
+        assert "3128" not in repr(reloaded)
     assert selection.choose(selection.OFF, "", None, proxies=PROXIES) == selection.OFF
 
 

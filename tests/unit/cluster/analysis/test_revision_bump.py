@@ -27,11 +27,11 @@ def record(**detail: int | str) -> Generation:
 def test_first_revision_exceeds_all_known_revisions(
     snapshot: int, live: int, disks: list[int | None], high: int, backups: int
 ) -> None:
-    told = [None if each is None else DiskFacts(9, 9, each) for each in disks]
+    facts = [None if each is None else DiskFacts(9, 9, each) for each in disks]
     begins = revision_bump.first_revision(
         snapshot=snapshot,
         live=live,
-        disks=told,
+        disks=facts,
         record=record(first_revision=high),
         backups=backups,
     )

@@ -63,11 +63,11 @@ def test_table_cell_cannot_add_rows():
 def test_records_are_valid_json():
     follower = replace(STATUS, member_id=11)
     probes = tuple(responses.Probe(each.endpoint, each) for each in (STATUS, follower))
-    told = json.loads(formatting.to_json(EndpointStatuses(probes, "3.5.0").records()))
-    assert told[0]["is_leader"] and told[1]["member_id"] == "b" and not told[1]["is_leader"]
-    assert told[0]["cluster_version"] == "3.5.0" and told[0]["storage_version"] == ""
-    told = json.loads(formatting.to_json(formatting.member_records([MEMBER])))
-    assert told[0]["id"] == "a" and told[0]["peer_urls"] == ["https://198.18.0.10:2380"]
+    rows = json.loads(formatting.to_json(EndpointStatuses(probes, "3.5.0").records()))
+    assert rows[0]["is_leader"] and rows[1]["member_id"] == "b" and not rows[1]["is_leader"]
+    assert rows[0]["cluster_version"] == "3.5.0" and rows[0]["storage_version"] == ""
+    printed = json.loads(formatting.to_json(formatting.member_records([MEMBER])))
+    assert printed[0]["id"] == "a" and printed[0]["peer_urls"] == ["https://198.18.0.10:2380"]
 
 
 def test_sizes_use_decimal_units():

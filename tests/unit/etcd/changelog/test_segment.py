@@ -42,8 +42,8 @@ def test_segment_round_trip(tmp_path):
     records = list(segment.read(tmp_path / "s"))
     assert sha256 == hashlib.sha256((tmp_path / "s").read_bytes()).hexdigest()
     assert [record.at for record in records] == [2, 3]
-    told = [(c.revision, c.deleted, c.key, c.lease) for r in records for c in r.changes]
-    assert told == [
+    changes = [(c.revision, c.deleted, c.key, c.lease) for r in records for c in r.changes]
+    assert changes == [
         (2, False, b"a", 9), (2, True, b"b", 0), (3, False, b"a", 0), (4, False, b"\xff" * 300, 0)
     ]  # fmt: skip
     assert records[0].changes[1].row == b"\x0a\x01b"
@@ -58,8 +58,8 @@ def test_empty_segment_records_its_position(tmp_path):
 
 def test_revision_may_put_and_delete_one_key(tmp_path):
     writer = segment.SegmentWriter(tmp_path / "s", 7, 1)
-    told = writer.add(1, response(deletion(2, b"a"), put(2, b"a"), deletion(2, b"a")))
-    assert [change.deleted for change in told] == [True, False, True]
+    changes = writer.add(1, response(deletion(2, b"a"), put(2, b"a"), deletion(2, b"a")))
+    assert [change.deleted for change in changes] == [True, False, True]
     writer.discard()
 
 

@@ -551,12 +551,12 @@ def test_failed_etcd_restarts_without_juju(commands, monkeypatch, result, failed
         ("systemctl", shown + fails),
         ("sleep", ""),
     ):
-        (commands / name).write_text(f'#!/bin/sh\necho "$*" >> {commands}/{name}.told\n{code}\n')
+        (commands / name).write_text(f'#!/bin/sh\necho "$*" >> {commands}/{name}.calls\n{code}\n')
         (commands / name).chmod(0o755)
     variables = {"SERVICE_RESULT": result, "PATH": f"{commands}:/usr/bin:/bin"}
     subprocess.run(shlex.split(line.replace("$$", "$")), env=variables, check=False, timeout=20)
-    told = commands / "systemctl.told"
-    called = told.read_text().splitlines() if told.exists() else []
+    calls = commands / "systemctl.calls"
+    called = calls.read_text().splitlines() if calls.exists() else []
     assert ("--no-block start etcd.service" in called) is starts
 
 

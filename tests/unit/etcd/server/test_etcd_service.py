@@ -41,16 +41,16 @@ CONFIG = etcd_config.EtcdConfig(
 @pytest.mark.parametrize("version", [(3, 4, 23), (3, 5, 16), (3, 6, 11), (3, 7, 1)])
 def test_config_uses_options_of_its_version(version):
     text = etcd_config.render(replace(CONFIG, version=version))
-    told = yaml.safe_load(text)
-    experimental = [key for key in told if key.startswith("experimental-")]
+    rendered = yaml.safe_load(text)
+    experimental = [key for key in rendered if key.startswith("experimental-")]
     assert bool(experimental) == (version < (3, 6, 0))
-    assert ("feature-gates" in told) == (version >= (3, 6, 0))
-    assert told["initial-cluster-state"] == "existing"
-    assert told["pre-vote"] is True and told["strict-reconfig-check"] is True
-    assert told["client-transport-security"]["client-cert-auth"] is True
-    assert told["peer-transport-security"]["client-cert-auth"] is True
-    assert told["quota-backend-bytes"] == 8 * 1024**3
-    assert told["auto-compaction-retention"] == "0"
+    assert ("feature-gates" in rendered) == (version >= (3, 6, 0))
+    assert rendered["initial-cluster-state"] == "existing"
+    assert rendered["pre-vote"] is True and rendered["strict-reconfig-check"] is True
+    assert rendered["client-transport-security"]["client-cert-auth"] is True
+    assert rendered["peer-transport-security"]["client-cert-auth"] is True
+    assert rendered["quota-backend-bytes"] == 8 * 1024**3
+    assert rendered["auto-compaction-retention"] == "0"
     assert "http://" not in text
 
 
@@ -61,10 +61,10 @@ def test_bootstrap_config_has_initial_cluster():
         initial=InitialClusterState.NEW,
         initial_cluster="etcd-0=https://198.18.0.10:2380",
     )
-    told = yaml.safe_load(etcd_config.render(founding))
-    assert told["initial-cluster"] == "etcd-0=https://198.18.0.10:2380"
-    assert told["initial-cluster-token"] == "abc"
-    assert told["initial-cluster-state"] == "new"
+    rendered = yaml.safe_load(etcd_config.render(founding))
+    assert rendered["initial-cluster"] == "etcd-0=https://198.18.0.10:2380"
+    assert rendered["initial-cluster-token"] == "abc"
+    assert rendered["initial-cluster-state"] == "new"
 
 
 def test_plaintext_url_is_rejected():
@@ -176,8 +176,8 @@ def test_unit_repairs_mode_after_package_upgrade(tmp_path, machine):
 def test_config_check_has_a_time_limit(machine):
     """Otherwise the test etcd of a killed hook would use memory until the next boot."""
     service.ensure_unit(machine)
-    told = config_check._systemd_run_prefix("etcd-trial-x", machine)
-    (ends,) = (x.rpartition("=")[2] for x in told if x.startswith("--property=RuntimeMaxSec="))
+    argv = config_check._systemd_run_prefix("etcd-trial-x", machine)
+    (ends,) = (x.rpartition("=")[2] for x in argv if x.startswith("--property=RuntimeMaxSec="))
     assert int(ends) > config_check.READY_TIMEOUT
 
 

@@ -103,8 +103,8 @@ def test_missing_ca_secret_does_not_stop_install(
 ):
     """No later hook would install them."""
     monkeypatch.setattr(charm.EtcdCharm, "_reconcile", lambda *_: None)
-    told = {"state": json.dumps({"authorities-mark": "some"})}
-    cluster = testing.PeerRelation("cluster", local_app_data=told)
+    app_data = {"state": json.dumps({"authorities-mark": "some"})}
+    cluster = testing.PeerRelation("cluster", local_app_data=app_data)
     context.run(context.on.install(), replace(before, leader=True, relations={cluster}))
     assert machine.busy
 

@@ -65,11 +65,11 @@ def loan(
     """Return the release that a member with etcd 3.5 offers in its databag."""
     lender = machine(tmp_path / "member", monkeypatch, "3.5.35")
     release_transfer.serve_release(lender, staging.active())
-    told = schema.decode_unit(
+    published = schema.decode_unit(
         "etcd/0", {"unit": schema.encode_unit(lender.state.me)}
     ).rollout.release_offer
-    assert told is not None and told.url in network.served
-    return told
+    assert published is not None and published.url in network.served
+    return published
 
 
 def test_download_tries_next_member(
