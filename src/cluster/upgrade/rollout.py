@@ -202,9 +202,9 @@ def healthy_timer_key(view: View) -> str:
     if record is None:
         return ""
     done = sum(unit.installed.release == record.to for unit in view.units)
-    return (
-        f"upgrade:{record.number}:{max(unit.progress.released_lock for unit in view.units)}:{done}"
-    )
+    # Juju may deliver the next lock before the report of the unit that has just restarted.
+    released = max(view.restart_lock.number - 1, *(u.progress.released_lock for u in view.units))
+    return f"upgrade:{record.number}:{released}:{done}"
 
 
 def start_timer_key(record: Upgrade) -> str:

@@ -86,6 +86,6 @@ def test_member_serves_while_requested() -> None:
 def test_upgrade_waits_for_new_member():
     view = in_phase(cluster(to=NEW), Phase.ROLLING, 0, 1, 2)
     assert views.do(view) == ["RecordUpgrade"]
-    untold = views.changed(view, 2, token=None, release="", released_lock=0)
-    well = ((rollout.healthy_timer_key(untold), view.now - 60),)
-    assert views.do(replace(untold, timers=well)) == []
+    unreported = views.changed(view, 2, token=None, release="", released_lock=0)
+    well = ((rollout.healthy_timer_key(unreported), view.now - 60),)
+    assert views.do(replace(unreported, timers=well)) == []

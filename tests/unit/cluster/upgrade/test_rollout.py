@@ -122,7 +122,7 @@ def test_next_unit_waits_to_settle() -> None:
     """The lock is granted first, so that slow hooks on the leader add no delay."""
     view = in_phase(cluster(2), Phase.ROLLING, 1, settled=False)
     assert views.do(replace(view, me="etcd/0", leader=True)) == ["Grant"]
-    view = replace(view, restart_lock=RestartLock("etcd/2", 7))
+    view = replace(view, restart_lock=RestartLock("etcd/2", 2))
     view = replace(view, timers=((rollout.healthy_timer_key(view), view.now - 7),))
     assert planner.plan(view).steps == (
         steps.ScheduleReconcile(planner.QUICK, rollout.SETTLE_TIME - 7),
@@ -134,6 +134,13 @@ def test_next_unit_waits_to_settle() -> None:
     )
 
 
+def test_lock_that_overtakes_the_last_report_starts_a_new_wait() -> None:
+    """Another unit has restarted for new options meanwhile, with lock 3."""
+    view = in_phase(cluster(2), Phase.ROLLING, 1)
+    next_lock, later_lock = (replace(view, restart_lock=RestartLock("etcd/2", n)) for n in (2, 4))
+    assert (rollout.due_release(next_lock), rollout.due_release(later_lock)) == (NEW, "")
+
+
 def test_lagging_member_blocks_restart() -> None:
     """A lagging member responds, but acknowledges no writes until it has the whole database."""
     view = in_phase(cluster(2), Phase.ROLLING, 1)
@@ -143,19 +150,19 @@ def test_lagging_member_blocks_restart() -> None:
         etcd = replace(view.etcd, members=tuple(members))
         seen = replace(view, etcd=etcd)
         assert views.do(replace(seen, me="etcd/0", leader=True)) == leaders
-        assert views.do(replace(seen, restart_lock=RestartLock("etcd/2", 7))) == turn
+        assert views.do(replace(seen, restart_lock=RestartLock("etcd/2", 2))) == turn
 
 
 def test_holder_restarts_with_release() -> None:
     view = in_phase(cluster(2), Phase.ROLLING, 1)
     assert views.do(view) == []
-    view = replace(view, restart_lock=RestartLock("etcd/2", 7))
+    view = replace(view, restart_lock=RestartLock("etcd/2", 2))
     assert planner.plan(view).steps == (steps.Restart(NEW),)
 
 
 def test_unhealthy_member_releases_lock() -> None:
     """The unhealthy member may need the lock to recover, for a new address or new options."""
-    view = replace(in_phase(cluster(2), Phase.ROLLING, 1), restart_lock=RestartLock("etcd/2", 7))
+    view = replace(in_phase(cluster(2), Phase.ROLLING, 1), restart_lock=RestartLock("etcd/2", 2))
     sick = replace((view.etcd.members or ())[0], healthy=False)
     etcd = replace(view.etcd, members=(sick, *(view.etcd.members or ())[1:]))
     for waited, planned in ((59, []), (61, ["ReleaseLock"])):
@@ -215,7 +222,7 @@ def test_failure_rolls_back_other_units() -> None:
 def test_raised_version_prevents_rollback(version: str, restarts: bool) -> None:
     view = in_phase(cluster(2, to=NEXT), Phase.RETURNING, 1, 2)
     releases = Releases(NEXT, NEXT, OLD, data=version)
-    view = replace(view, restart_lock=RestartLock("etcd/2", 7), releases=releases)
+    view = replace(view, restart_lock=RestartLock("etcd/2", 3), releases=releases)
     assert views.do(view) == (["Restart"] if restarts else [])
 
 
