@@ -81,6 +81,9 @@ def test_advice_repairs_relation_that_was_locked_out_before_refresh(cluster, rel
     # The earlier charm's etcd does not enforce a prefix, so the new relation needs an upgrade.
     cluster.says("etcd/0", "`juju run etcd/leader upgrade`")
     cluster.run("upgrade", confirm=True)
+    # The earlier charm did not record whose keys these are.
+    cluster.says("etcd/0", "add '/new/' to etcd's option shared-prefixes")
+    juju.config("etcd", {"shared-prefixes": "/new/"})
     await_access(cluster, "new", expected=True)
 
 
