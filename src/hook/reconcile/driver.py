@@ -216,7 +216,8 @@ def _guard_stop(node: Node, step: steps.Step, view: View) -> Generator[None]:
         if not held or not absence.may_be_away(members := client.observe().members, own, kind):
             raise errors.EtcdError("Waiting for another member, which is restarting or leaving")
         # One of two members cannot stop first, because its removal needs its vote.
-        stops_first = removes and absence.may_be_away(members, own, Absence.STOP)
+        serves = removes and absence.counts_for_quorum(own)
+        stops_first = serves and absence.may_be_away(members, own, Absence.STOP)
         try:
             if stops_first:
                 service.stop()
@@ -230,7 +231,8 @@ def _guard_stop(node: Node, step: steps.Step, view: View) -> Generator[None]:
 def _needs_stop_lock(step: steps.Step, view: View, own: Member) -> bool:
     """Return whether the step takes this unit's member away while another may be stopped."""
     members = view.etcd.members or ()
-    # A keeper stops a member only in a fully healthy cluster.
+    # A keeper stops a member only in a fully healthy cluster. Only the other members count here,
+    # because this unit's may have recovered since it was observed.
     healthy = absence.may_be_away(members, own, Absence.DEFRAG)
     match step:
         case steps.Restart() | steps.Reboot():
@@ -238,7 +240,8 @@ def _needs_stop_lock(step: steps.Step, view: View, own: Member) -> bool:
             applies = healthy and not all(blocking.is_allowed(m.size) for m in members)
         case steps.RemoveMember(member_id=member_id):
             others_leave = any(not unit.alive and unit.name != view.me for unit in view.units)
-            applies = own.id == member_id and (healthy or others_leave)
+            takes_turns = others_leave and absence.counts_for_quorum(own)
+            applies = own.id == member_id and (healthy or takes_turns)
         case _:
             return False
-    return applies and absence.counts_for_quorum(own) and not view.etcd.alarms
+    return applies and not view.etcd.alarms

@@ -8,6 +8,7 @@ import types
 import pytest
 
 import errors
+from cluster.maintenance import blocking
 from cluster.model import steps
 from etcd.admin import lease_locks
 from etcd.server import service
@@ -65,3 +66,16 @@ def test_member_stays_if_the_others_lost_quorum_during_the_wait(remove):
 
 def test_member_starts_again_if_its_removal_fails(remove):
     assert remove((0, 1, 2), (0, 1, 2), errors.EtcdError("no")) == ["lock", "stop", "start"]
+
+
+def test_member_that_was_unhealthy_still_takes_the_lock(remove):
+    """It may have recovered since, and a keeper may then stop another member."""
+    sick = member(0, healthy=False)
+    assert remove((sick, 1, 2), (0, 1, 2)) == ["lock", "remove", "unlock"]
+    large = [member(n, size=2 * blocking.SMALL_DATABASE) for n in (1, 2)]
+    assert driver._needs_stop_lock(steps.Restart(""), view(etcd=etcd(0, sick, *large)), sick)
+
+
+def test_unhealthy_member_needs_no_lock_in_a_degraded_cluster(remove):
+    sick = member(0, healthy=False)
+    assert remove((sick, DOWN, 2, 3, 4), ()) == ["remove"]
