@@ -140,7 +140,8 @@ def test_s3_relation_and_remote_option_together_are_reported_as_conflict(
                 for unit in status.apps["etcd"].units.values()
             ),
         )
-        assert "backup-remote" in one_sentence(cluster.refusal("create-backup"))
+        assert created(cluster) in listing(cluster)  # The relation's bucket stays in use.
+        assert remote_settings(cluster, "leader")["path"] == "s3:backups"
         cluster.put("goes", "on")
     finally:
         cluster.juju.cli("config", "etcd", "--reset", "backup-remote")
