@@ -149,12 +149,8 @@ def test_s3_relation_and_remote_option_together_are_reported_as_conflict(
     created(cluster)
 
 
-FAULTS = {
-    "down": "cannot be reached",
-    "read-only": "returned a server error",
-    "wrong-credentials": "refuses the credentials",
-    "wrong-ca": "certificate",
-}
+SERVER_FAULTS = {"down": "cannot be reached", "read-only": "returned a server error"}
+WRONG_SETTINGS = {"wrong-credentials": "refuses the credentials", "wrong-ca": "certificate"}
 
 
 def test_bucket_faults_are_reported(cluster: Cluster, tmp_path: Path):
@@ -162,11 +158,15 @@ def test_bucket_faults_are_reported(cluster: Cluster, tmp_path: Path):
     folder = cluster.credentials(tmp_path)
     addresses = [unit.public_address for unit in cluster.units().values()]
     with running(addresses, folder) as load:
-        for name, words in FAULTS.items():
+        for name, words in SERVER_FAULTS.items():
             fault(cluster, name)
             sentence = one_sentence(cluster.refusal("create-backup"))
             print(f"{name}: {sentence}")
             assert words in sentence
+        for name, words in WRONG_SETTINGS.items():
+            fault(cluster, name)
+            cluster.says(cluster.leader(), words, 30)
+            created(cluster)  # The earlier settings stay in use.
         fault(cluster, "")
         cluster.wait_healthy(UNITS)
     created(cluster)
