@@ -43,7 +43,10 @@ FAULTS = (
 CALM = {*ORDINARY, "redeploy", "inherit", "toggle_remote", "decay", "heal", "repair"} - {"delete"}
 """The events that excuse no keeper from its duties."""
 # The fields of stored records that release 1.2 did not know.
-_NEW_FIELDS = ("last_write", "source_confirmed", "damage", "clusters", "retention", "earlier")
+_NEW_FIELDS = (
+    *("last_write", "source_confirmed", "damage", "on_demand"),
+    *("clusters", "retention", "earlier"),
+)
 _NEW_OBJECT = re.compile(r"\.\d+-\w{6}\.json$|/heartbeat-")
 _PROCESS_MODULES = ("keeper.", "etcd.client.election", "backup.pitr.journal", "machine.waiting")
 
