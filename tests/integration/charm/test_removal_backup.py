@@ -92,6 +92,7 @@ def test_units_wait_for_the_store_of_a_relation_that_was_just_removed(cluster):
 def test_drill_finds_the_last_write_and_changes_nothing_at_its_removal(cluster, etcd_charm):
     # With no owner file, nothing but its own options keeps the drill from writing.
     cluster.shell("s3/0", "find /srv/s3/data -name owner.json -delete")
+    cluster.shell("s3/0", "systemctl restart s3")  # The server caches its listings.
     before = list_objects(cluster)
     options = {"backup-interval": "0", "cluster-name": FOLDER}
     cluster.juju.deploy(etcd_charm, "etcd", config=options)
