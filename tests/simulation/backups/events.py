@@ -535,6 +535,7 @@ class Events(Runner):
         # That release could not take a folder over without overwriting its owner file.
         locked = world.buckets["primary"].locked_for
         if not self.faultless and self.random.random() < 0.5 and not locked:
+            earlier = world.app.cluster.id
             self.on_redeploy()
             # Only their times order two applications' backups, and no deployment is instant.
             if any(each.taken_at == world.now for each in world.snapshots.values()):
@@ -542,6 +543,7 @@ class Events(Runner):
             check, world.on_change = world.on_change, lambda *_: None
             with contextlib.suppress(*juju.REFUSALS):
                 juju.build_operations().create(lambda _: None, take_over=True)
+                world.replaced_at.setdefault(earlier, world.now)
             world.on_change = check
         for bucket in world.buckets.values():
             objects = bucket.objects
