@@ -4,6 +4,8 @@ A journal is a file of JSON lines that is only appended to. Several processes ca
 a process that is killed loses at most one line.
 """
 
+from __future__ import annotations  # The tests on Python 3.12 import this module too.
+
 import contextlib
 import dataclasses
 import json
