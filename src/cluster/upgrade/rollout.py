@@ -203,6 +203,7 @@ def healthy_timer_key(view: View) -> str:
         return ""
     done = sum(unit.installed.release == record.to for unit in view.units)
     # Juju may deliver the next lock before the report of the unit that has just restarted.
+    # A new lock shows that the one before it is over.
     released = max(view.restart_lock.number - 1, *(u.progress.released_lock for u in view.units))
     return f"upgrade:{record.number}:{released}:{done}"
 

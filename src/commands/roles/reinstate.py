@@ -56,7 +56,7 @@ def _reinstate(host: ActionHost, confirm: bool, force: bool) -> dict[str, str]:
         )
     peers.set_role_record(peers.role_record().reinstate(labels))
     peers.set_proposal(None)
-    peers.set_reboot_request(None)  # The rest of an old round would surprise the operator.
+    peers.set_reboot_request(None)  # Reboots from before the promotion must not resume now.
     fast_path.reconcile_soon(host.node)
     return results | {"message": "The members start on their old data, unless the charm is paused"}
 

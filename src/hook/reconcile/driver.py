@@ -215,9 +215,13 @@ def _guard_stop(node: Node, step: steps.Step, view: View) -> Generator[None]:
     ):
         if not held or not absence.may_be_away(members := client.observe().members, own, kind):
             raise errors.EtcdError("Waiting for another member, which is restarting or leaving")
-        # One of two members cannot stop first, because its removal needs its vote.
-        serves = removes and absence.counts_for_quorum(own)
-        stops_first = serves and absence.may_be_away(members, own, Absence.STOP)
+        # One of two members cannot stop first, because its removal needs its vote. An unhealthy
+        # member is left as it is, so that a failed removal does not start it.
+        stops_first = (
+            removes
+            and absence.counts_for_quorum(own)
+            and absence.may_be_away(members, own, Absence.STOP)
+        )
         try:
             if stops_first:
                 service.stop()

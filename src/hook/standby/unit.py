@@ -64,7 +64,7 @@ def _leads_primary(node: Node) -> bool:
 
 
 def _forget_overruled_options(node: Node) -> None:
-    """On the leader, drop each inherited option that the operator has set, so a reset works."""
+    """On the leader, drop each inherited option that a valid value overrules, so a reset works."""
     state = node.peers.state()
     if inheritance.KEY in state and node.peers.is_leader():
         kept = inheritance.select_to_keep(inheritance.read(state), node.inherited, node.settings)
@@ -110,10 +110,11 @@ def describe(found: StandbyStatus, now: float = 0.0) -> tuple[str, str]:
 def suggest_copy(node: Node, found: StandbyStatus) -> str:
     """Return advice to use the export's second remote if the first gives no backup, or "".
 
-    Only the operator can know that the first remote is lost. It may hold newer writes.
+    The charm does not switch by itself: the first remote may only be unreachable, and may hold
+    newer writes than the second.
     """
     copy = node.inherited.get(inheritance.COPY)
     if not copy or found.backup or not (found.remote_error or found.shortfall):
         return ""
     command = inheritance.format_command(node.application, {inheritance.REMOTE: copy})
-    return f". If the backups there are lost, use the second remote: `{command}`"
+    return f". If the first remote's backups are lost, use the second remote: `{command}`"
