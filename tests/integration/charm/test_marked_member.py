@@ -32,8 +32,11 @@ def test_upgrade_replaces_the_marked_member(juju_model, etcd_charm, tmp_path):
         def member_ids() -> set[int]:
             return {member["ID"] for member in cluster.members("etcd/0")["members"]}
 
-        release.stage(cluster, release.packed(tmp_path / "new.tar.gz", release.built("3.5")))
-        upgrade(release.version_of(release.built("3.5")))
+        # An exact copy of a bundled release would count as no resource, so append some bytes.
+        programs = release.built("3.5")
+        own = {f"etcd/{n}": (programs / n).read_bytes() + b"own" for n in release.PROGRAMS}
+        release.stage(cluster, release.archive(tmp_path / "new.tar.gz", own))
+        upgrade(release.version_of(programs))
         before = member_ids()
         released_charms.refresh(cluster, etcd_charm)
         assert "with an empty file" in check()["gates"]
