@@ -23,7 +23,6 @@ def test_guide_moves_the_cluster(juju, etcd_charm, next_charm, use_next_image, t
 
     use_next_image()
     follow(GUIDE, shell, old, "1. Deploy the new application")
-    bucket.use(juju, address, new.app)
     follow(GUIDE, shell, old, "2. Wait until it has the data")
     with Client(old.endpoints(), tls, timeout=20) as client:
         last = client.put("last", "write")
