@@ -77,7 +77,7 @@ def list_messages(cluster: Cluster) -> list[str]:
 
 
 def test_standby_is_told_to_reboot_by_hand(standby: Cluster):
-    assert "standby" in standby.refusal("restart", reboot=True)
+    assert "is a standby" in standby.refusal("restart", reboot=True)
     standby.shell("standby/0", "touch /run/reboot-required")
     standby.says("standby/0", "ask for a reboot of standby/0", 60)
 
