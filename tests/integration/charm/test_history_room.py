@@ -90,5 +90,16 @@ def test_failing_remote_stops_no_write(cluster, online):
     assert online.has_revision(first)
     write(online, 0.7 * QUOTA)
     assert not online.has_revision(first)
-    unit = cluster.leader()
-    eventually(lambda: "not archived" in cluster.shell(unit, "etcd-admin health", ok=False), 60)
+    logs = cluster.everywhere("journalctl -u etcd-keeper --no-pager").values()
+    assert any("That history was not archived yet" in log for log in logs)
+    last = online.revision()
+
+    # Any unit may have compacted. The archiver's unit warns only if the archiver missed changes.
+    def is_waiting_for_upload() -> bool:
+        writers = archives.writers(cluster).values()
+        return any(each.received >= last and each.pending and not each.gap for each in writers)
+
+    def is_reported() -> bool:
+        return "not archived" in cluster.shell(cluster.leader(), "etcd-admin health", ok=False)
+
+    eventually(lambda: is_waiting_for_upload() or is_reported(), 60)
