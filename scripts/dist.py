@@ -63,15 +63,16 @@ def check_support(
 ) -> None:
     """Raise `system.Error` if the default release is unsupported, or any release lacks fixes.
 
-    etcd supports its two newest minor versions. The other bundled releases may be unsupported,
-    because upgrades only pass through them.
+    etcd supports its two newest minor versions. Bundled releases before the default may be
+    unsupported, because upgrades only pass through them.
 
     Args:
-        bundled: the versions in the charm, with the default last.
+        bundled: the versions in the charm.
         published: all versions that etcd has released.
         allow_outdated: only warn about a later patch. The other checks still apply.
     """
-    default, known = bundled[-1], sorted(published, key=lambda each: versions.parse(each) or ())
+    (default,) = (each for each in bundled if versions.minor_of(each) == versions.DEFAULT_MINOR)
+    known = sorted(published, key=lambda each: versions.parse(each) or ())
     newer = {versions.minor_of(each) for each in known if versions.is_later(each, default)}
     if len(newer - {versions.minor_of(default)}) > 1:
         raise system.Error(f"etcd {default} is out of support: {known[-1]} has been released.")

@@ -26,6 +26,7 @@ def test_pinned_default_has_no_known_fault():
     ("bundled", "later", "problem"),
     [
         (["3.5.37", "3.6.18"], ["3.8.0"], "out of support"),
+        (["3.5.37", "3.6.18", "3.7.5"], ["3.8.0"], "3.6.18 is out of support"),
         (["3.5.37", "3.6.18"], ["3.6.19"], "VERSION=3.6.19"),
         (["3.5.9", "3.6.18"], [], "VERSION=3.5.37"),
         (["3.6.9"], [], "lacks fixes"),
