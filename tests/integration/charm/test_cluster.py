@@ -296,19 +296,13 @@ def test_new_heartbeat_interval_is_applied_to_every_member(
     cluster: Cluster,
 ):
     before = cluster.members(cluster.leader())["header"]["cluster_id"]
-    cluster.juju.config("etcd", {"heartbeat-interval": 120})
-    try:
-        eventually(
-            lambda: all(
-                "heartbeat-interval: 120" in cluster.shell(unit, "cat /etc/etcd/etcd.conf.yaml")
-                for unit in cluster.units()
-            )
-        )
-        cluster.wait_healthy(UNITS)
-        assert cluster.members(cluster.leader())["header"]["cluster_id"] == before
-    finally:
+    with cluster.restarting():
+        cluster.juju.config("etcd", {"heartbeat-interval": 120})
+    files = cluster.everywhere("cat /etc/etcd/etcd.conf.yaml").values()
+    with cluster.restarting():  # A later test checks that no member restarts.
         cluster.juju.config("etcd", reset="heartbeat-interval")
-    cluster.wait_healthy(UNITS)
+    assert all("heartbeat-interval: 120" in each for each in files)
+    assert cluster.members(cluster.leader())["header"]["cluster_id"] == before
 
 
 def test_credentials_tarball_is_private(cluster: Cluster):

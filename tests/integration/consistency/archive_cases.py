@@ -87,7 +87,7 @@ def last_writes(lab: labs.Lab) -> None:
     last = max((header.revision for _, header in answers if header.cluster_id in old), default=0)
     lab.expect(
         f"the old cluster acknowledged revision {last}, which cannot be restored",
-        lambda: _action(lab, "diff-backup", f"revision={last}", "count=1"),
+        lambda: "read from backup" in _action(lab, "diff-backup", f"revision={last}", "count=1"),
         60,
     )
     lab.pass_time(5)
@@ -136,13 +136,13 @@ def loss_after_restore(lab: labs.Lab) -> None:
     lab.pass_time(10)
 
 
-def _action(lab: labs.Lab, name: str, *params: str) -> bool:
-    """Run an action on the leader and return True. Raise an exception if it fails."""
+def _action(lab: labs.Lab, name: str, *params: str) -> str:
+    """Run an action on the leader and return its output. Raise an exception if it fails."""
     with lab.acting(name, "", " ".join(params)):
         output = lab.juju.cli("run", "etcd/leader", name, *params, "--wait=240s", "--format=json")
     lab.say(output[:600])
     assert '"failed"' not in output, output
-    return True
+    return output
 
 
 def _etcdctl(lab: labs.Lab, *commands: str) -> str:

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import json
+import time
 
 import pytest
 
+from backup import archiver_status
 from cluster.maintenance.model import MaintenanceReport
 from cluster.model import repair
 from cluster.model.repair import Repair
@@ -79,6 +81,20 @@ def test_nospace_repair_is_recorded_once(node):
     store.REPORT.write(MaintenanceReport(recoveries=(1234.5,)))
     repair_log.update(node)
     assert [(r.at, r.kind) for r in repair_log.update(node)] == [(1234, "nospace")]
+
+
+@pytest.mark.parametrize(
+    ("runs_archiver", "gap_at", "kinds"),
+    [(True, 0, []), (True, 1000, []), (True, 1300, ["history"]), (False, 0, ["history"])],
+)
+def test_discarded_history_is_recorded_unless_the_archiver_has_it(
+    node, tmp_path, monkeypatch, runs_archiver, gap_at, kinds
+):
+    monkeypatch.setattr(archiver_status.FILE, "path", tmp_path / "archive.json")
+    status = archiver_status.ArchiverStatus(at=time.time() * runs_archiver, gap_at=gap_at)
+    archiver_status.FILE.write(status)
+    store.REPORT.write(MaintenanceReport(unarchived_at=1234.5))
+    assert [each.kind for each in repair_log.update(node)] == kinds
 
 
 def test_report_lists_repairs(node):
