@@ -10,6 +10,7 @@ import shutil
 import subprocess
 import threading
 import time
+import urllib.error
 import urllib.parse
 import urllib.request
 
@@ -57,8 +58,12 @@ class Prometheus:
         return {each["metric"][label]: float(each["value"][1]) for each in self.query(expression)}
 
     def is_ready(self) -> bool:
-        with contextlib.suppress(OSError):
+        try:
             return bool(self.query("vector(1)"))
+        except urllib.error.HTTPError as error:  # It responds with 503 while it starts.
+            error.close()
+        except OSError:
+            pass
         return False
 
 

@@ -46,6 +46,7 @@ def preview_restore(cluster: Cluster, message: str) -> list[str]:
     (command,) = re.findall(r"`juju (run \S+ restore[^`]*)`", message)
     assert "dry-run=true" in command
     (task,) = json.loads(cluster.juju.cli(*command.split(), "--format=json")).values()
+    assert task["status"] == "completed", task["message"]
     return shlex.split(task["results"]["run"])[1:]
 
 
