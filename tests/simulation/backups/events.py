@@ -508,9 +508,10 @@ class Events(Runner):
             bucket.originals.setdefault(name, content)
             bucket.objects[name] = r.choice((content[:5], b"?" + content[1:])), at
             world.corrupted, world.tampered_at = True, world.now
-            world.log(f"damages {name}")
+            world.log(f"damages {bucket.settings.path} {name}")
 
     def on_toggle_remote(self) -> None:
+        self.was_away = True
         self.configure(remote=not self.world.app.options["remote"])
 
     def on_heal(self) -> None:

@@ -210,7 +210,9 @@ def check_damage_is_contained(world: World) -> None:
     # It waits for the operator without a verified backup, or if a manifest is unreadable.
     may_wait = folder.verified.isdisjoint(backups) or any(".json" in n for n in bucket.originals)
     # It also waits for a secondary remote that may have a damaged object's intact copy.
-    may_wait = may_wait or (damaged and app.options["copy"] and world.buckets["copy"].down)
+    copy = world.buckets["copy"]
+    unread = {n.rpartition("/")[2].partition(".")[0] for n in copy.originals if ".json" in n}
+    may_wait = may_wait or (damaged and app.options["copy"] and (copy.down or damaged & unread))
     if intact and (recovered := juju.recover()):
         if recovered[1].state.revision < intact:
             raise Violation(f"damage costs intact data: {recovered[1].state} for {intact}")

@@ -33,6 +33,7 @@ from support.any_record import replace
 if TYPE_CHECKING:
     from collections.abc import Generator
 
+    from backup.keeper_status import Status
     from simulation.backups.world import Snapshot, World
 
 _COMMAND = re.compile(r"`?juju (?:run \S+|(config) \S+) ([^`;]+?)(?: --wait=\w+)?(?:`|;|$)")
@@ -46,11 +47,13 @@ class Runner:
     Attributes:
         faultless: the history has only ordinary events, so no guard may fire.
         standby: the machine of a standby, whose `keeper` has its tasks, or None.
+        was_away: the application has been without its remote, so another may own its folder.
     """
 
     def __init__(self, world: World, *, faultless: bool) -> None:
         self.world, self.random, self.faultless = world, world.random, faultless
         self.standby: Machine | None = None
+        self.was_away = False
         self._tried: list[str] = []  # the advised commands that the operator has run
         self._highest = 0  # the highest first revision of any generation
 
@@ -73,12 +76,8 @@ class Runner:
             problem = error or status.secondary.copy_error
             if self.faultless and problem and not machine.app.cluster.blocked:
                 raise Violation(f"a guard fires without a fault: {problem}")
-            if status.losses.vanished_count and not (
-                world.tampered_at or world.skewed or world.reverted
-            ):
-                raise Violation(
-                    f"a deletion by the charm raises an alarm: {status.losses.vanished}"
-                )
+            if status.losses.vanished_count:
+                self._check_loss(status)
             if world.is_calm:
                 duties.check_poll(world, before)
             machine.pace.end(wait)
@@ -101,6 +100,13 @@ class Runner:
             for task in list(machine.tasks):
                 if eager or r.random() < 0.7:
                     machine.tasks.pop(task)()
+
+    def _check_loss(self, status: Status) -> None:
+        world = self.world
+        if self.was_away and status.folder.write_denial:
+            world.tampered_at = world.now  # The new owner's retention has deleted them.
+        if not (world.tampered_at or world.skewed or world.reverted):
+            raise Violation(f"a deletion by the charm raises an alarm: {status.losses.vanished}")
 
     def _start_keeper(self, machine: Machine) -> None:
         status = machine.status_file
