@@ -76,9 +76,8 @@ def _charm_tests(*names: str) -> list[str]:
 
 
 def _integration_tests() -> list[str]:
-    """Return the files in reverse order, to start the long takeover and standby tests early."""
     found = ROOT.glob("tests/integration/charm/test_*.py")
-    return sorted((str(file.relative_to(ROOT)) for file in found), reverse=True)
+    return sorted(str(file.relative_to(ROOT)) for file in found)
 
 
 def _fault_tests() -> list[str]:
