@@ -41,6 +41,18 @@ def await_archive(cluster: Cluster) -> None:
     eventually(lambda: json.loads(cluster.shell(unit, read))["stored"] >= revision, every=3)
 
 
+def await_local_snapshot(cluster: Cluster) -> None:
+    unit = cluster.leader()
+    revision = cluster.status(unit)["header"]["revision"]
+    cluster.juju.config("etcd", {"local-snapshot-interval": "30s"})
+
+    def find_newest() -> int:
+        names = cluster.shell(unit, "find /var/lib/etcd -path '*/local-snapshots/*'")
+        return max(map(int, re.findall(r"-r(\d+)-", names)), default=0)
+
+    eventually(lambda: find_newest() >= revision, every=5)
+
+
 def preview_restore(cluster: Cluster, message: str) -> list[str]:
     """Run the dry run that a status names, and return the arguments of the command it prints."""
     (command,) = re.findall(r"`juju (run \S+ restore[^`]*)`", message)
@@ -81,6 +93,7 @@ def test_reverted_cluster_leaves_its_backups_alone_until_restored(cluster):
     health = cluster.run("health").results
     assert "went back in time" in health["backups"] and "at most" not in health["abstract"]
 
+    await_local_snapshot(cluster)
     restore = preview_restore(cluster, message)
     assert count_keys(cluster, "/fork/") == 2 * KEYS
     cluster.juju.cli(*restore)

@@ -57,6 +57,12 @@ def test_local_snapshot_is_not_compared_with_another_applications_backup():
     assert not list(left_out.list_newer(found, plan_for(theirs()), ()))
 
 
+def test_local_snapshot_of_a_cluster_that_went_back_in_time_is_not_newer():
+    found = assessed(listed(OLD, reverted=frozenset({CLUSTER})), local=on_units(99))
+    assert not list(left_out.list_newer(found, plan_for(OLD), ()))
+    assert "went back in time" in warn(found)
+
+
 def test_only_revisions_after_a_gap_are_called_lost():
     assert not warn(assessed(listed(OLD), segment(11, 20)))
     assert "21 to 40" in warn(assessed(listed(OLD), segment(11, 20), segment(31, 40)))
