@@ -60,6 +60,8 @@ def test_cheat_sheet_commands_work_and_previews_change_nothing(juju: jubilant.Ju
         for words, count in UNITS_AFTER.items():
             if words in command:
                 cluster.wait_healthy(count)
+        if "leader restart" in command:  # `defrag` is refused meanwhile.
+            eventually(lambda: cluster.run("health").results["operations"] == "none", 300, 5)
 
     for action in ("undelete", "rotate-ca"):
         assert re.search(rf"{action}\s+(\S+\s+){{1,3}}confirm=true", shell.output), action
