@@ -57,15 +57,18 @@ def test_restore_reads_the_copy(cluster: Cluster, copied: str):
 
 def test_export_alone_recovers_from_the_copy(cluster: Cluster, export: str, copied, etcd_charm):
     juju = cluster.juju
-    cluster.kill("etcd/0")
     juju.deploy(etcd_charm, "heir", to="2", config={"standby-of": export})
     juju.grant_secret(export, "heir")
     heir = Cluster(juju, "heir")
     heir.says("heir/0", "`juju config heir backup-remote=vault:copies`", 60)
     juju.config("heir", {"backup-remote": "vault:copies"})
     heir.says("heir/0", "proven at", 60)
-    eventually(lambda: heir.run("promote").results["obstacles"] == "none", 100, every=10)
-    heir.run("promote", confirm=True)
+    # Without the first bucket, only the news of the last test's restore can reach the copy.
+    restored = "the primary was restored or recovered, and has no backup of its new data yet"
+    heir.says("heir/0", restored, 60)
+    cluster.kill("etcd/0")
+    eventually(lambda: heir.run("promote").results["obstacles"] == restored, 100, every=10)
+    heir.run("promote", confirm=True, force=True)
     assert heir.wait_healthy(1).get("/kept") == "yes"
     protection.write_and_await_promise(heir, "/again")
     assert heir.failed_hooks() == []
