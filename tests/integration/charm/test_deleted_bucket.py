@@ -3,6 +3,7 @@
 The tests continue each other.
 """
 
+import archives
 import bucket
 import protection
 import pytest
@@ -70,5 +71,7 @@ def test_export_alone_recovers_from_the_copy(cluster: Cluster, export: str, copi
     eventually(lambda: heir.run("promote").results["obstacles"] == restored, 100, every=10)
     heir.run("promote", confirm=True, force=True)
     assert heir.wait_healthy(1).get("/kept") == "yes"
+    # A write from before the archiver's start is only in the first backup, and not in `history`.
+    eventually(lambda: archives.writers(heir), 40, every=3)
     protection.write_and_await_promise(heir, "/again")
     assert heir.failed_hooks() == []
