@@ -88,7 +88,9 @@ def list_newer(found: Assessment, plan: RebuildPlan, damaged: Collection[str]) -
     if plan.base.cluster_id in found.listing.foreign:
         return  # The revisions of another application's cluster say nothing about ours.
     if plan.base.cluster_id in found.listing.reverted:
-        return  # Its units save the other history, whose revisions may be higher.
+        # The cluster went back in time, and has saved local snapshots of its new history since.
+        # They lack the remote's last writes, even if their revisions are higher.
+        return
     local = found.stored.local
     snapshot = max(local.without(damaged).sound, key=lambda each: each.revision, default=None)
     if snapshot and snapshot.revision > (newest or plan).revision:

@@ -60,7 +60,7 @@ def test_cheat_sheet_commands_work_and_previews_change_nothing(juju: jubilant.Ju
         for words, count in UNITS_AFTER.items():
             if words in command:
                 cluster.wait_healthy(count)
-        if "leader restart" in command:  # `defrag` is refused meanwhile.
+        if "leader restart" in command:  # `defrag` is refused until the restart ends.
             eventually(lambda: cluster.run("health").results["operations"] == "none", 300, 5)
 
     for action in ("undelete", "rotate-ca"):

@@ -64,7 +64,7 @@ def test_export_alone_recovers_from_the_copy(cluster: Cluster, export: str, copi
     heir.says("heir/0", "`juju config heir backup-remote=vault:copies`", 60)
     juju.config("heir", {"backup-remote": "vault:copies"})
     heir.says("heir/0", "proven at", 60)
-    # Without the first bucket, only the news of the last test's restore can reach the copy.
+    # The previous test restored the primary, which can take no backup without its first bucket.
     restored = "the primary was restored or recovered, and has no backup of its new data yet"
     heir.says("heir/0", restored, 60)
     cluster.kill("etcd/0")

@@ -59,7 +59,7 @@ def check_latest(world: World, *, faultless: bool) -> None:
         raise Violation(f"a guard fires without a fault: {chosen.warnings}")
     records.check_warnings(world, " ".join(chosen.warnings), found)
     is_final = found.deployment == app.deployment and "first saves" not in chosen.message
-    # After a revert, the local snapshots have the other history, which a warning gives up.
+    # A restore may pass over a reverted cluster's local snapshots if it warns of that.
     is_forked = world.reverted and any("writes since then are left" in w for w in chosen.warnings)
     for machine in app.machines if is_final and not is_forked else ():
         for each in LocalStore(machine.data_root).read_sound():
