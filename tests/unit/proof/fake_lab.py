@@ -49,7 +49,10 @@ class Juju:
         self.commands.append(words)
         if words[0] == "remove-unit":
             self.remove_unit(*(word for word in words if word.startswith("etcd/")))
-        return ""
+        if words[0] != "run":
+            return ""
+        summary = "read from backup b1" if words[2] == "diff-backup" else "done"
+        return json.dumps({words[1]: {"status": "completed", "results": {"summary": summary}}})
 
 
 class Cluster:
