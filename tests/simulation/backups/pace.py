@@ -57,7 +57,7 @@ class Pace:
         self._used_folder = ""  # the last in which it has listed its own backups
         self._owner: FolderOwner | None = None  # after the last step that listed the folder
         self._verifying: set[str] = set()  # the backups that a verification may be reading
-        self._verified_cluster: object = None  # the cluster's key when the last one started
+        self._verified_source: object = None  # `_identify_source` when the last one started
         self._round: tuple[object, ...] = ()  # what the last round of copying may have known
         self._copied: Any = None  # the status at its end
 
@@ -104,7 +104,7 @@ class Pace:
             records.check_status(world)
         if _VERIFYING in started:
             self._verifying = leftovers.find_verified_pair(world)
-            self._verified_cluster = machine.app.cluster.key
+            self._verified_source = _identify_source(world)
         elif _VERIFYING not in before.tasks and "listing" in requests:
             self._verifying = set()
         if _COPYING in started or not machine.app.options["copy"]:
@@ -269,8 +269,7 @@ class Pace:
             require(busy and app.options["interval"] < HOUR, "a backup is not compared")
             self._last["uncompared"] = world.now
         elif "backup" in requests:
-            # The keeper has cancelled any verification of a cluster that was replaced.
-            needless = busy and self._verified_cluster == app.cluster.key
+            needless = busy and self._verified_source == _identify_source(world)
             require(not needless or app.options["interval"] >= HOUR, "a comparison is needless")
             self._last["uncompared"] = -math.inf
         folder = records.read_folder(world, "primary")
@@ -394,6 +393,11 @@ def _log_changes(world: World, before: Status, now: Status) -> None:
         old, new = json.loads(before.to_json()), json.loads(now.to_json())
         changes = {name: value for name, value in new.items() if value != old[name]}
         world.log(f"reports {changes}")
+
+
+def _identify_source(world: World) -> object:
+    """Return the cluster and the remote's settings. A change cancels any verification."""
+    return world.machine.app.cluster.key, world.buckets["primary"].settings
 
 
 def _check_order(requests: list[str]) -> None:
