@@ -210,6 +210,8 @@ class Chooser:
                 paths = rebuild.download(self._archive(points), plan.segments, self._segments)
                 listed = points.timelines[plan.base.cluster_id]
                 lineage.check(plan, paths, listed, self._damaged, find_file)
+                if plan.base.cluster_id in points.listing.reverted:
+                    lineage.check_stored_first(plan, paths, listed, find_file)
             return plan
 
         with restore_target.as_backup_error():

@@ -172,6 +172,16 @@ class Manifest(msgspec.Struct, frozen=True):
             return self.compacted
         return max(self.hash_compacted, 1) if self.hash else self.revision
 
+    def contradicts(self, write: LastWrite | None) -> bool:
+        """Return whether `write` cannot be the last one up to `revision` in this backup's history.
+
+        A compaction up to that revision may have removed a deletion, but it keeps a put.
+        """
+        if write is None or self.last_write is None:
+            return False
+        may_be_removed = not write.digest and self.oldest_revision >= self.revision
+        return write != self.last_write and not may_be_removed
+
     def has_same_minor(self, version: str) -> bool:
         """Return whether the backup is from the same minor etcd version as `version`."""
         return versions.minor_of(self.etcd_version) == versions.minor_of(version)

@@ -66,9 +66,7 @@ def _contradict(one: Manifest, other: Manifest) -> bool:
     """Return whether two backups hold different data for the same revision of a cluster."""
     if (one.cluster_id, one.revision) != (other.cluster_id, other.revision):
         return False
-    # A compaction up to that revision can remove the last write.
-    known = all(m.last_write and m.oldest_revision < m.revision for m in (one, other))
-    return known and one.last_write != other.last_write
+    return one.contradicts(other.last_write) and other.contradicts(one.last_write)
 
 
 def _find_ends(listing: Listing, segments: Iterable[Segment]) -> dict[int, _End]:

@@ -63,42 +63,56 @@ def check(
         # After a gap, the recorded predecessor ends earlier.
         return found if found and found.last == of.first - 1 else None
 
-    def reject(first: Segment) -> DamagedError:
-        """Return the error for a segment, and for the plan's segments that descend from it."""
-        line = {first}
-        for each in plan.segments:
-            if segment_list.skip_empty(links.get(each), links) in line:
-                line.add(each)
-        return DamagedError(
-            f"the archive segment with revisions {first.first} to {first.last} belongs to another "
-            "history of the cluster",
-            [each.name for each in line],
-        )
-
     first = plan.segments[0]
     holder = first if first.first <= plan.base.revision else find_predecessor(first)
-    if holder and (path := paths.get(holder) or fetch(holder)) and _contradicts_backup(plan, path):
-        raise reject(first)
+    path = holder and (paths.get(holder) or fetch(holder))
+    if path and plan.base.contradicts(last_write.read_segment(path, plan.base.revision)):
+        raise _reject(plan, first, listed)
     for before, after in itertools.pairwise(plan.segments):
         if after.first <= before.last:
-            if not _agree(paths[before], paths[after], after, min(before.last, after.last)):
-                raise reject(after)
+            if not _agree((before, paths[before]), (after, paths[after])):
+                raise _reject(plan, after, listed)
         elif (recorded := find_predecessor(after)) not in (None, before):
-            raise reject(after if recorded.name in damaged else before)
+            raise _reject(plan, after if recorded.name in damaged else before, listed)
 
 
-def _contradicts_backup(plan: RebuildPlan, path: pathlib.Path) -> bool:
-    base = plan.base
-    # A compaction up to the backup's revision can remove its last write.
-    if base.last_write is None or base.oldest_revision >= base.revision:
-        return False
-    return last_write.read_segment(path, base.revision) not in (None, base.last_write)
+def check_stored_first(
+    plan: RebuildPlan,
+    files: Sequence[pathlib.Path],
+    listed: Sequence[Segment],
+    fetch: Callable[[Segment], pathlib.Path | None],
+) -> None:
+    """Check that a plan for a cluster in `Listing.reverted` has the history from before that.
+
+    `archive.without_fork` recognizes the later history by the names, but not once it has passed
+    the end of the earlier one. For the arguments and the errors, see `check`.
+    """
+    paths = dict(zip(plan.segments, files, strict=True))
+    unused = (s for s in listed if s.last > plan.base.revision and s not in paths)
+    for each, other in itertools.product(paths, (s for s in unused if not s.is_empty)):
+        repeats = other.first <= each.last and each.first <= other.last
+        path = fetch(other) if repeats and other.stored < each.stored else None
+        if path and not _agree((each, paths[each]), (other, path)):
+            raise _reject(plan, each, listed)
 
 
-def _agree(one: pathlib.Path, other: pathlib.Path, start: Segment, last: int) -> bool:
-    """Return whether two files have the same changes from the start of a segment up to `last`."""
-    changes = (
-        segment.iter_changes([path], start.cluster_id, start.first - 1, last)
-        for path in (one, other)
+def _reject(plan: RebuildPlan, first: Segment, listed: Sequence[Segment]) -> DamagedError:
+    """Return the error for a segment, and for the plan's segments that descend from it."""
+    links = segment_list.link(segment_list.select_related(plan.segments, listed))
+    line = {first}
+    for each in plan.segments:
+        if segment_list.skip_empty(links.get(each), links) in line:
+            line.add(each)
+    return DamagedError(
+        f"the archive segment with revisions {first.first} to {first.last} belongs to another "
+        "history of the cluster",
+        [each.name for each in line],
     )
+
+
+def _agree(*files: tuple[Segment, pathlib.Path]) -> bool:
+    """Return whether two segments have the same changes for the revisions that they share."""
+    first = max(each.first for each, _ in files)
+    last = min(each.last for each, _ in files)
+    changes = (segment.iter_changes([path], s.cluster_id, first - 1, last) for s, path in files)
     return all(mine == theirs for mine, theirs in itertools.zip_longest(*changes))

@@ -6,6 +6,7 @@ import pytest
 from backup import worker
 from backup.continuity import reverted
 from backup.pitr.archive import Archive
+from etcd.changelog import last_write
 
 pytestmark = pytest.mark.slow
 
@@ -53,3 +54,26 @@ def test_other_history_is_noticed_after_it_has_passed_the_stored_one(sites, last
     assert is_reverted(other, tips) and not is_reverted(site, tips)
     site.online.compact(site.online.revision())
     assert not is_reverted(site, tips), "a compaction is no revert"
+
+
+@pytest.mark.parametrize("last", ["put", "deletion"])
+def test_compacted_backup_contradicts_only_another_history(sites, last):
+    site, other = sites
+    writes = []
+    for each in sites:
+        each.start_archiver(base := each.back_up())
+        each.online.put("/other", "x")
+        if each is site and last == "deletion":
+            each.online.delete("/common")
+        else:
+            each.online.put("/common", each.folder.name)
+        each.wait_archived(revision := each.online.revision())
+        archive = Archive(each.remote, archive_site.FOLDER)
+        own = archive.list_segments(base.cluster_id)
+        holder = next(s for s in own if s.first <= revision <= s.last)
+        (folder := each.folder / "tips").mkdir()
+        writes.append(last_write.read_segment(*archive.download([holder], folder)))
+    site.online.compact(revision, physical=True)
+    backup = site.back_up()
+    assert backup.oldest_revision == backup.revision == other.online.revision()
+    assert [backup.contradicts(each) for each in writes] == [False, True]

@@ -200,6 +200,13 @@ def test_new_archiver_does_not_continue_another_history(site):
     assert list(restored(site, {"time": "latest"}).values()) == ["second"] * 6
 
 
+def test_reverted_cluster_returns_to_its_first_history_although_that_is_shorter(site):
+    base = site.back_up(verified=True)
+    diverge(site, base, hidden=True)
+    site.catalog.mark_reverted(base.cluster_id)
+    assert list(restored(site, {"time": "latest", "dry-run": True}).values()) == ["first"] * 3
+
+
 def test_two_histories_are_never_mixed(site, tmp_path):
     base = site.back_up(verified=True)
     second = diverge(site, base, hidden=True)

@@ -115,16 +115,39 @@ def test_recorded_hash_decides_if_the_names_do_not(backups, line):
 
 
 @pytest.mark.parametrize("revision", [20, 18], ids=["at a joint", "inside a segment"])
-def test_backup_is_not_continued_by_another_history(store, backups, line, tmp_path, revision):
+@pytest.mark.parametrize("compacted", [False, True], ids=["with history", "compacted"])
+def test_backup_is_not_continued_by_another_history(
+    store, backups, line, tmp_path, revision, compacted
+):
     other = resume(line)
     own = [line.add(20), line.add(30)]
     other.add(20, 500)
     other.add(50)
     (path,) = backups.archive().download(own[:1], tmp_path)
     write = last_write.read_segment(path, revision)
-    memory_store.add(store, 0, revision, KEYS, compacted=1, last_write=write)
+    memory_store.add(
+        store, 0, revision, KEYS, compacted=revision if compacted else 1, last_write=write
+    )
     plan = targets.choose(backups).plan
     assert (plan.base.revision, plan.revision, plan.segments[-1]) == (revision, 30, own[1])
+
+
+@pytest.mark.parametrize("end", [25, 50], ids=["ends earlier", "ends later"])
+@pytest.mark.parametrize("forked", [True, False], ids=["other writes", "same writes"])
+def test_reverted_cluster_is_restored_with_the_history_stored_first(
+    store, backups, line, end, forked
+):
+    shared = line.add(20)
+    other = resume(line) if forked else copy.copy(line)
+    stored = [shared, line.add(30), other.add(22, 500), other.add(end)]
+    for second, each in enumerate(stored, 1):
+        store.times[f"here/archive/{each.name}"] = second
+    memory_store.folder(store, KEYS).mark_reverted(7)
+    plan = targets.choose(backups).plan
+    if forked or end < 30:
+        assert list(plan.segments) == stored[:2]
+    else:  # Another unit's archiver took over, and repeated some revisions.
+        assert plan.revision == end
 
 
 def test_pruned_empty_segment_does_not_end_the_archive(store, backups, line):

@@ -57,6 +57,23 @@ def test_same_revision_forks_only_if_both_last_writes_are_known(write, forked):
     assert bool(forks.find(on_both(primary, copy), ())) == forked
 
 
+@pytest.mark.parametrize(
+    ("write", "compacted", "forked"),
+    [
+        (LastWrite("6b", "1"), 1, False),
+        (LastWrite("6b", "2"), 1, True),
+        (LastWrite("6b", "2"), 10, True),
+        (LastWrite("6c", ""), 1, False),
+    ],
+    ids=["same put", "other put", "both compacted", "deletion"],
+)
+def test_compacted_backup_lacks_only_a_last_deletion(write, compacted, forked):
+    one = replace(base(10, 10), last_write=LastWrite("6b", "1"))
+    other = replace(base(10, compacted), id="other", last_write=write)
+    assert bool(forks.find(on_both(one, other), ())) == forked
+    assert bool(forks.find(on_both(other, one), ())) == forked
+
+
 def test_forked_cluster_continues_with_the_primary_remotes_segments():
     ours, copied = segment(11, 15, 300, 310), replace(segment(21, 30), place=Place.COPY)
     found = assessed(on_both(LATER, AHEAD, reverted=frozenset({CLUSTER})), ours, copied)
