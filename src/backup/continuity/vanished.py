@@ -115,13 +115,15 @@ def _find_gone(before: Assessment, now: Assessment) -> set[str]:
     """Return the IDs of the sound backups that have gone, although retention keeps them.
 
     Another unit may have pruned between the two listings. A backup that was pinned or found
-    damaged after that has since freed its place, so neither change counts here.
+    damaged after that has since freed its place, so neither change counts here. If a backup was
+    both taken and deleted between them, nothing says whose place it took.
     """
     listing = now.stored.listing
     present = {each.id for each in listing.manifests}
     old = before.listing
     gone = [each for each in old.own if each.id not in present]
-    if not gone:
+    deleted = set(listing.deletions.ids) - set(old.deletions.ids)
+    if not gone or max(deleted, default="") > max(each.id for each in old.own):
         return set()
     times = {m.id: old.time_of(m) for m in gone} | dict(listing.times)
     signers = {**old.signers, **listing.signers}

@@ -95,6 +95,18 @@ def test_backup_that_was_pinned_after_the_pruning_still_had_its_place(was_known)
     assert bool(update(before, read(NEW, MIDDLE, pins=pins)).vanished) == was_known
 
 
+@pytest.mark.parametrize("was_known", [True, False])
+def test_backup_that_was_deleted_before_any_listing_still_had_its_place(was_known):
+    deletions = Deletions(ids=(NEW.id,))
+    before = read(MIDDLE, OLD, deletions=deletions if was_known else Deletions())
+    assert bool(update(before, read(MIDDLE, deletions=deletions)).vanished) == was_known
+
+
+def test_deletion_of_a_listed_backup_excuses_no_other():
+    now = read(OLD, deletions=Deletions(ids=(NEW.id,)))
+    assert update(read(NEW, MIDDLE, OLD), now).vanished == (MIDDLE.id,)
+
+
 def test_pinned_backup_is_missed_although_it_had_expired():
     now = read(NEW, MIDDLE, pins={OLD.id: PIN})
     assert update(read(NEW, MIDDLE, OLD), now).vanished == (OLD.id,)
