@@ -87,19 +87,28 @@ def _check_newest_on_remote(world: World, chosen: juju.Chosen, found: Snapshot) 
 
 
 def _check_base(world: World, chosen: juju.Chosen, found: Snapshot) -> None:
-    """Check that the newest data is built from the last verified backup, if that can give it."""
+    """Check that the newest data is built from the last verified backup, if that can give it.
+
+    One that was also compared with the members comes first.
+    """
     folder = read_folder(world)
     backups = {n: b for n, b in folder.backups.items() if b.cluster_id == found.cluster_id}
     if not world.is_calm or chosen.source.id not in backups:
         return
     newest = next(iter(backups))
-    best = next((name for name in backups if name in folder.verified), newest)
+    verified = [name for name in backups if name in folder.verified]
+    compared = [name for name in verified if name not in folder.uncompared]
     copied = (
         records.read_folder(world, "copy").segments if world.machine.config.storage.copy else {}
     )
     segments = (copied | folder.segments).values()
-    usable = found.state in promises.find_restorable([backups[best]], segments)
-    wanted = best if usable and backups[best].auth == backups[newest].auth else newest
+    usable = (
+        name
+        for name in (*compared[:1], *verified[:1])
+        if backups[name].auth == backups[newest].auth
+        and found.state in promises.find_restorable([backups[name]], segments)
+    )
+    wanted = next(usable, newest)
     require(chosen.source.id == wanted, "latest is built from the wrong backup", wanted)
 
 

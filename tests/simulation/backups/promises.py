@@ -31,6 +31,7 @@ class Folder(NamedTuple):
     pinned: set[str]
     segments: dict[str, Changes]
     verified: set[str]
+    uncompared: set[str]  # The verification could not compare these with the members.
 
 
 def read_document(bucket: Bucket, stem: str) -> bytes | None:
@@ -43,7 +44,7 @@ def read_document(bucket: Bucket, stem: str) -> bytes | None:
 
 def read_folder(world: World, bucket: Bucket, folder: str) -> Folder:
     """Return what a folder holds. Damage counts only where a listing shows it."""
-    found, place = Folder({}, set(), {}, set()), f"{folder}/snapshots/"
+    found, place = Folder({}, set(), {}, set(), set()), f"{folder}/snapshots/"
     for name, (content, _) in bucket.objects.items():
         backup_id = name.removeprefix(place).removesuffix(".json")
         if name.startswith(f"{folder}/archive/") and name.endswith(".seg"):
@@ -61,6 +62,8 @@ def read_folder(world: World, bucket: Bucket, folder: str) -> Folder:
                 if size == manifest.stored_size and not manifest.doubt:
                     found.backups[backup_id] = world.snapshots[backup_id]
                     found.verified.update([backup_id] if manifest.verified_at else ())
+                    if manifest.compared is False and not manifest.source_confirmed:
+                        found.uncompared.add(backup_id)
     order = sorted(found.backups.items(), key=lambda b: (b[1].state.number, b[1].taken_at, b[0]))
     # If two clusters took turns, all backups of the cluster that wrote last count as newer.
     last = {each.cluster_id: position for position, (_, each) in enumerate(order)}
