@@ -12,17 +12,19 @@ cannot be restored until another backup is taken.
 
 from __future__ import annotations
 
+import itertools
 import statistics
 from typing import TYPE_CHECKING, NamedTuple
 
 from backup import schedule
-from backup.pitr import recovery_points
+from backup.pitr import recovery_points, segment_list
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable
 
     from backup.continuity.assessment import Assessment
     from backup.pitr.archive import Segment
+    from backup.pitr.recovery_points import RebuildPlan
 
 MAX_READ_SEGMENTS = 1000
 """The most segments that one check downloads. An hour has 360 at the default interval."""
@@ -70,6 +72,8 @@ def find(
     plan = found.plan_newest(damaged=damaged)
     if plan is None:
         return Promise()
+    if orphan := _find_orphan(found, plan, damaged):
+        return find(found, now, {*damaged, orphan.name}, readings, uploaded)
     backups = (Reading(each.revision, found.listing.time_of(each)) for each in found.current)
     times = (each.at for each in (*backups, *readings) if each.revision <= plan.revision)
     listed = found.points.timelines.get(found.cluster_id, ())
@@ -80,6 +84,20 @@ def find(
     if end > max((each.last for each in intact), default=plan.revision):
         hole_end = end  # The newest segments are lost.
     return Promise(plan.revision, schedule.latest_past_time(times, now) or 0.0, hole_end)
+
+
+def _find_orphan(found: Assessment, plan: RebuildPlan, damaged: Collection[str]) -> Segment | None:
+    """Return a plan's segment whose predecessor is damaged, and that overlaps no other.
+
+    Another archiver's segment ends at the same revision. But nothing shows that it is of the same
+    history, so `backup.pitr.lineage` stops a restore there.
+    """
+    links = segment_list.link(found.points.timelines.get(found.cluster_id, ())) if damaged else {}
+    for before, after in itertools.pairwise(plan.segments):
+        recorded = segment_list.skip_empty(links.get(after), links)
+        if recorded and recorded.name in damaged and after.first > before.last:
+            return after
+    return None
 
 
 def list_needed(found: Assessment, damaged: Collection[str] = ()) -> list[Segment]:

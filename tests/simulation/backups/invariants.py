@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from simulation.backups.store import Bucket
-    from simulation.backups.world import Application, Snapshot, World
+    from simulation.backups.world import Application, Changes, Snapshot, World
 
 # The backup that a unit takes at its removal cannot be compared.
 _ORDINARY_WARNINGS = ("before the last restore", "never compared")
@@ -204,6 +204,25 @@ def check_named_backup(world: World) -> None:
         require(found in (names or [""]), "a name selects the wrong backup", (alias, found))
 
 
+def _list_usable(folder: promises.Folder, bucket: Bucket) -> list[Changes]:
+    """Return the intact segments, except those that only another archiver's leads to.
+
+    If a segment's own predecessor is damaged, nothing shows that such a twin has the same history.
+    """
+    intact = {n: each for n, each in folder.segments.items() if n not in bucket.originals}
+    ends = {n: s.header.last for n, s in folder.segments.items() if s.state}
+    covered = {last for name, last in ends.items() if name in intact}
+    lost = [name for name, last in ends.items() if name not in intact and last in covered]
+    usable = []
+    for name, each in intact.items():
+        previous = each.header.previous[:32]
+        if not previous or not any(previous in other for other in lost):
+            usable.append(each)
+        elif name not in ends:  # An empty segment is no predecessor.
+            lost.append(name)
+    return usable
+
+
 def check_damage_is_contained(world: World) -> None:
     """Check that an automatic recovery reaches the newest state that intact objects hold."""
     app, bucket, folder = world.machine.app, world.buckets["primary"], read_folder(world)
@@ -215,8 +234,7 @@ def check_damage_is_contained(world: World) -> None:
         for name, each in folder.backups.items()
         if name not in damaged and each.cluster_id == app.cluster.id
     }
-    segments = (each for name, each in folder.segments.items() if name not in bucket.originals)
-    states = promises.find_restorable(backups.values(), segments)
+    states = promises.find_restorable(backups.values(), _list_usable(folder, bucket))
     intact = max((each.revision for each in states), default=0)
     # It waits for the operator without a verified backup, or if a manifest is unreadable.
     may_wait = folder.verified.isdisjoint(backups) or any(".json" in n for n in bucket.originals)

@@ -77,6 +77,14 @@ def test_hole_ends_with_its_gap_unless_the_newest_segments_are_lost_too():
     assert promise.find(found, 100.0, uploaded=50).hole_end == 50
 
 
+@pytest.mark.parametrize(("spare_end", "wanted"), [(20, (20, 30)), (25, (40, 0))])
+def test_promise_passes_a_damaged_segment_only_along_an_overlap(spare_end, wanted):
+    own = segment(11, 20, 10, 20), segment(21, 30, 20, 30), segment(31, 40, 30, 40)
+    found = assessed(listed(base(10)), *own, segment(11, spare_end, 10, 27))
+    promised = promise.find(found, 100.0, damaged={own[0].name})
+    assert (promised.revision, promised.hole_end) == wanted
+
+
 @pytest.mark.parametrize(
     ("taken_by", "taken_at", "wanted"),
     [("etcd/0", 900.0, 900.0), ("etcd/1", 900.0, 500.0), ("etcd/0", 10.0**6, 500.0)],

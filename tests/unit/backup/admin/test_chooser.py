@@ -10,6 +10,9 @@ import pytest
 import errors
 from backup.admin.operations import Operations
 from backup.catalog.signing import Keys
+from backup.catalog.write_access import Claimant
+from backup.continuity import promise
+from backup.continuity.assessment import Stored, assess
 from backup.continuity.left_out import Newer
 from backup.pitr import rebuild, segment_list
 from backup.pitr.archive import Archive, chain_digest
@@ -79,6 +82,18 @@ def test_another_archivers_segment_replaces_a_damaged_one(store, backups, line):
     chosen = segment_list.encode(plan.segments, every)
     digest = chain_digest(plan.segments)
     assert rebuild._planned_segments(every, KEYS, 10, 40, digest, chosen) == plan.segments
+
+
+@pytest.mark.parametrize("spare_end", [30, 35], ids=["same revision", "overlap"])
+def test_promise_is_what_a_restore_reaches(store, backups, line, spare_end):
+    line.add(20)
+    copy.copy(line).add(spare_end, 13, arrived=2)
+    cut(store, damaged := line.add(30))
+    line.add(40)
+    target = targets.choose(backups)
+    found = assess(Stored("here", target.found.listing, target.found.segments), Claimant(), 7)
+    promised = promise.find(found, 0.0, {damaged.name})
+    assert promised.revision == target.plan.revision == (30 if spare_end == 30 else 40)
 
 
 @pytest.mark.parametrize("joint", [25, 30], ids=["overlap", "same revision"])
