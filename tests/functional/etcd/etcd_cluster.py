@@ -132,17 +132,27 @@ class Cluster:
         ).stdout
 
     def await_healthy(self, nodes=()) -> None:
-        until = time.monotonic() + waiting.TIMEOUT
-        client = self.client(*nodes)
+        """Wait until each member serves a linearizable read.
+
+        A starting member that receives a copy over 5000 entries ahead refuses its own proposals
+        until it applies an entry. If it lost the one that announces it, it waits for that entry.
+        The charm adds one whenever it lists the alarms, so a long wait does the same here.
+        """
+        began = time.monotonic()
+        client, everyone = self.client(*nodes), self.client()
         while True:
             try:
                 for endpoint in client.endpoints:
                     client.health(endpoint)
                 return
             except errors.EtcdError:
-                if time.monotonic() > until:
+                waited = time.monotonic() - began
+                if waited > waiting.TIMEOUT:
                     raise
-                time.sleep(0.1)
+            if waited > 10:
+                with contextlib.suppress(errors.EtcdError):
+                    everyone.alarms()
+            time.sleep(0.1)
 
     def await_no_leader(self, node: Node) -> None:
         """Wait until a member notices the loss of quorum. Until then it accepts requests."""
