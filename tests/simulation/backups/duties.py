@@ -70,7 +70,9 @@ def _check_schedule(
         require(taken, f"the first {what} is not taken")
         return
     changes = [each.written_at for each in cluster.head.since(last.state.revision)[:1]]
-    changes += [cluster.auth_changed_at] * (cluster.auth != last.auth)
+    # Users have no effect while authentication is off, so they wait for the daily backup.
+    if cluster.auth != last.auth and (cluster.auth.enabled or last.auth.enabled):
+        changes.append(cluster.auth_changed_at)
     due = min([last.taken_at + DAY, *changes])
     # `archiver.Process` checks that the archiver asks for a backup exactly when it should.
     asked = what == "backup" and world.machine.archiver
