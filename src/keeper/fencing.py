@@ -4,8 +4,9 @@ This is called fencing. A restore or a recovery starts a new generation of the c
 member of an older generation must not keep serving its outdated data.
 
 A unit that is removed with `--force` can leave its machine, etcd and keeper running, and no hook
-runs there again. So the keeper does the check itself. While any member is disconnected, the keeper
-asks every peer that it has ever known which generation that peer serves (`tls.generation_uri`).
+runs there again. So the keeper does the check itself. It asks the other members which generation
+they serve (`tls.generation_uri`). While one does not respond, it also asks all former members.
+etcd's own count of connected peers is no guide, because it still counts removed members.
 
 Fencing deletes nothing. It writes a file next to the data that keeps systemd from starting etcd.
 """
@@ -20,7 +21,6 @@ import time
 from typing import TYPE_CHECKING
 
 import errors
-from etcd.admin import peer_links
 from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import FenceRecord, Stamp
 from etcd.server import config as etcd_config
@@ -33,15 +33,14 @@ from tls.generation_uri import GenerationId
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
-    from backup.keeper_files import Inputs, KnownPeers, MemberConnection
+    from backup.keeper_files import Inputs, KnownPeers
 
 
 log = logging.getLogger("etcd-keeper")
 
-NORMAL_INTERVAL = 5.0  # seconds between checks while all members are connected
-DEGRADED_INTERVAL = 2.0  # seconds between checks while a member is disconnected
+NORMAL_INTERVAL = 5.0  # seconds between checks while all members respond
+DEGRADED_INTERVAL = 2.0  # seconds between checks while a member does not respond
 REMOVAL_GRACE = 3.0  # seconds for which the unit's directory must be missing to count as removed
-_ETCD_TIMEOUT = 2.0  # seconds for a request to this unit's etcd
 
 
 def describe_peer(peers: Mapping[str, str], url: str) -> str:
@@ -94,16 +93,18 @@ class FenceGuard:
         if not self._runs():
             return DEGRADED_INTERVAL
         stamp = root.stamp()
-        if stamp is None or self._all_connected(inputs.config.connection, known):
+        if stamp is None:
             return NORMAL_INTERVAL
         own = self._own_generation(stamp)
-        found = generation_uri.probe_peers(known.peers, self._certificate)
+        found = generation_uri.probe_peers(known.members, self._certificate)
+        if is_degraded := len(found) < len(known.members):
+            found |= generation_uri.probe_peers(known.former, self._certificate)
         newer = {url: other for url, other in found.items() if other.replaces(own)}
         if newer:
             where = max(newer, key=lambda url: newer[url].number)
             self._fence(root, stamp, newer[where].number, where)
             self._trigger_hook()
-        return DEGRADED_INTERVAL
+        return DEGRADED_INTERVAL if is_degraded else NORMAL_INTERVAL
 
     def _unit_removed(self, known: KnownPeers) -> bool:
         """Return whether the unit's directory was missing in two checks, some seconds apart."""
@@ -129,14 +130,6 @@ class FenceGuard:
             if certified.token == own.token and certified.number > own.number:
                 return certified
         return own
-
-    def _all_connected(self, connection: MemberConnection, known: KnownPeers) -> bool:
-        """Whether this unit's etcd is connected to all other members of its cluster."""
-        try:
-            dialled = peer_links.connected_peers(connection.local, connection.tls, _ETCD_TIMEOUT)
-        except (OSError, ValueError):
-            return False
-        return len(dialled) >= len(known.members)
 
     def _fence(self, root: DataRoot, stamp: Stamp | None, number: int, where: str) -> None:
         """Stop etcd, and write a file that keeps it from starting on its outdated data again.

@@ -110,11 +110,16 @@ def _refused_handshakes(node) -> list[str]:
     ]
 
 
-@pytest.mark.parametrize("rotations", [0, 2])
+@pytest.mark.parametrize(("rotations", "removed"), [(0, False), (2, False), (0, True)])
 def test_old_majority_stops_when_it_finds_a_later_generation(
-    members, cluster, tmp_path, rotations
+    members, cluster, tmp_path, rotations, removed
 ):
-    old = members.bootstrap(3, 1, TOKENS[0])
+    old = members.bootstrap(3 + removed, 1, TOKENS[0])
+    if removed:  # etcd's metrics can show a member as connected long after its removal.
+        gone = old.pop()
+        cluster.client(*old).remove(cluster.client(gone).status().member_id)
+        gone.wait_end()
+        cluster.await_healthy(nodes=old)
     survivor = old[0].peer_url
     checks, roots = [], {}
     for index in (1, 2):

@@ -245,7 +245,7 @@ def test_newer_generation_stops_etcd(unit, peers, tmp_path):
 )
 def test_etcd_runs_without_newer_generation(unit, peers, tmp_path, number, token):
     unit.write_peers(serving(peers, tmp_path, number, token).url)
-    assert unit.check() == keeper_fencing.DEGRADED_INTERVAL
+    assert unit.check() == keeper_fencing.NORMAL_INTERVAL
     assert unit.runs
     assert unit.root.read_fence() is None
 
@@ -261,19 +261,13 @@ def test_rolled_back_data_is_not_fenced(unit, peers, tmp_path):
     assert not unit.runs
 
 
-def test_no_peer_is_probed_while_cluster_is_connected(unit, peers, tmp_path, monkeypatch):
-    later = serving(peers, tmp_path, 8, LATER)
-    unit.write_peers(later.url)
-    line = 'etcd_network_active_peers{Local="a",Remote="b"}'
-    monkeypatch.setattr(
-        keeper_fencing.peer_links.https, "get", lambda *_: f"# TYPE x gauge\n{line} 1\n"
-    )
+def test_former_members_are_asked_only_while_a_member_does_not_respond(unit, peers, tmp_path):
+    member, later = serving(peers, tmp_path, 7, TOKEN), serving(peers, tmp_path, 8, LATER)
+    unit.write_peers(member.url, former=(later.url,))
     assert unit.check() == keeper_fencing.NORMAL_INTERVAL
     assert later.asked == 0
-    monkeypatch.setattr(
-        keeper_fencing.peer_links.https, "get", lambda *_: f"# TYPE x gauge\n{line} 0\n"
-    )
-    unit.check()
+    unit.write_peers(member.url, "https://127.0.0.1:1", former=(later.url,))
+    assert unit.check() == keeper_fencing.DEGRADED_INTERVAL
     assert not unit.runs
 
 
