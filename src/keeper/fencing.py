@@ -6,7 +6,7 @@ member of an older generation must not keep serving its outdated data.
 A unit that is removed with `--force` can leave its machine, etcd and keeper running, and no hook
 runs there again. So the keeper does the check itself. It asks the other members which generation
 they serve (`tls.generation_uri`). While one does not respond, it also asks all former members.
-etcd's own count of connected peers is no guide, because it still counts removed members.
+It does not rely on etcd's count of connected peers, which can include removed members.
 
 Fencing deletes nothing. It writes a file next to the data that keeps systemd from starting etcd.
 """

@@ -88,7 +88,8 @@ def connected_peers(endpoint: str, tls: TLSFiles, timeout: float = 2.0) -> froze
 
     A member whose outgoing connections are blocked by a proxy or a firewall still looks healthy,
     because the other members connect to it. But etcd's metrics count a peer as active only while
-    the member's own stream to that peer is open (`peerStatus` in rafthttp).
+    the member's own stream to that peer is open (`peerStatus` in rafthttp). The exception is a
+    removed member, which can stay in the result.
 
     Raises:
         OSError: the member does not respond within `timeout` seconds, or a TLS file is unusable.

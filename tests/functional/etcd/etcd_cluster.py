@@ -134,9 +134,9 @@ class Cluster:
     def await_healthy(self, nodes=()) -> None:
         """Wait until each member serves a linearizable read.
 
-        A starting member that receives a copy over 5000 entries ahead refuses its own proposals
-        until it applies an entry. If it lost the one that announces it, it waits for that entry.
-        The charm adds one whenever it lists the alarms, so a long wait does the same here.
+        A member that was over 5000 entries behind, and has received a snapshot, proposes nothing
+        until it applies another entry. In an idle cluster, it may then never finish starting.
+        Listing the alarms adds an entry. The charm's hooks do that, and so does a long wait here.
         """
         began = time.monotonic()
         client, everyone = self.client(*nodes), self.client()

@@ -114,7 +114,7 @@ def _refused_handshakes(node) -> list[str]:
 def test_old_majority_stops_when_it_finds_a_later_generation(
     members, cluster, tmp_path, rotations, removed
 ):
-    old = members.bootstrap(3 + removed, 1, TOKENS[0])
+    old = members.bootstrap(4 if removed else 3, 1, TOKENS[0])
     if removed:  # etcd's metrics can show a member as connected long after its removal.
         gone = old.pop()
         cluster.client(*old).remove(cluster.client(gone).status().member_id)
@@ -136,7 +136,7 @@ def test_old_majority_stops_when_it_finds_a_later_generation(
         roots[index] = root
     until = time.monotonic() + waiting.TIMEOUT
     while any(check() != fencing.NORMAL_INTERVAL for check in checks):
-        assert time.monotonic() < until, "all members must connect"
+        assert time.monotonic() < until, "all members must respond"
         time.sleep(0.2)
     assert all(node.process for node in old)
     # The survivor's data starts another generation at the same address.
