@@ -91,7 +91,7 @@ def check_stored_first(
     unused = (s for s in listed if s.last > plan.base.revision and s not in paths)
     for each, other in itertools.product(paths, (s for s in unused if not s.is_empty)):
         repeats = other.first <= each.last and each.first <= other.last
-        path = fetch(other) if repeats and other.stored < each.stored else None
+        path = fetch(other) if repeats and 0 < other.stored < each.stored else None
         if path and not _agree((each, paths[each]), (other, path)):
             raise _reject(plan, each, listed)
 

@@ -10,7 +10,7 @@ import errors
 from backup import create, verify
 from backup.catalog.manifest import Manifest
 from backup.catalog.repository import Catalog
-from backup.pitr.archive import Archive
+from backup.pitr.archive import Archive, Segment
 from backup.pitr.recovery_points import RebuildPlan
 from backup.remote import rclone
 from backup.restore import fetch
@@ -103,8 +103,12 @@ class Follower:
             and each not in held
             and each.is_authentic(self.primary.keys)
         ]
-        if not wanted:
-            return
+        if wanted:
+            self._download(wanted)
+        if point.base.cluster_id in survey.listing.reverted:
+            self.mirror.keep_first_history(survey.segments)
+
+    def _download(self, wanted: list[Segment]) -> None:
         if problem := files.space_problem(self._workdir, sum(each.size for each in wanted)):
             raise errors.TargetError(problem)
         with create.work_directory(self._workdir) as folder:

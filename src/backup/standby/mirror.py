@@ -10,7 +10,9 @@ import contextlib
 import fcntl
 import math
 import pathlib
-from collections.abc import Generator
+from collections.abc import Generator, Iterable
+
+from msgspec import structs
 
 import errors
 from backup import keeper_files
@@ -79,7 +81,7 @@ class Mirror:
 
     def add_segment(self, segment: Segment, checked: pathlib.Path) -> None:
         """Move a downloaded segment into the mirror."""
-        target = self.path / segment.name
+        target = self._path_of(segment)
         self.path.mkdir(mode=0o700, exist_ok=True)
         target.parent.mkdir(mode=0o700, exist_ok=True)
         files.fsync(checked)
@@ -97,13 +99,40 @@ class Mirror:
                     path.unlink()
             for each in self.segments():
                 if not is_needed(each, manifest):
-                    (self.path / each.name).unlink()
+                    self._path_of(each).unlink()
             for path in self.path.glob(f"*/*{_UNUSABLE}"):  # They may fit the new backup.
                 path.unlink()
 
+    def keep_first_history(self, listed: Iterable[Segment]) -> None:
+        """Mark the segments that the primary uploaded after it went back in time as unusable.
+
+        `listed` supplies the times of the uploads, which the mirror does not store.
+        """
+        dated = {each: each for each in listed}
+        held = [dated.get(each, each) for each in self.segments()]
+        # A damaged file must not end a promotion here, because `build` replaces such files.
+        with self._lock(fcntl.LOCK_SH), contextlib.suppress(errors.ArchiveError):
+            while point := self.point():
+                segments = tuple(dated.get(each, each) for each in point.segments)
+                plan = structs.replace(point, segments=segments)
+                paths = [self._path_of(each) for each in segments]
+                try:
+                    lineage.check_stored_first(plan, paths, held, self._path_of)
+                except DamagedError as error:
+                    self._mark_unusable(error.objects)
+                else:
+                    return
+
+    def _path_of(self, segment: Segment) -> pathlib.Path:
+        return self.path / segment.name
+
+    def _mark_unusable(self, names: Iterable[str]) -> None:
+        for name in names:
+            (self.path / name).with_suffix(_UNUSABLE).touch()
+
     def auth_state(self, point: RebuildPlan) -> tuple[bool, bool]:
         """Return whether authentication is on at a point, and whether users changed before it."""
-        headers = [segment_file.read_header_at(self.path / s.name) for s in point.ending[-2:]]
+        headers = [segment_file.read_header_at(self._path_of(s)) for s in point.ending[-2:]]
         revisions = (reading.auth_revision for each in headers for reading in each.auth)
         changed = 0 < point.base.auth_revision < max(revisions, default=0)
         auth = auth_history.target_at(point.revision, math.inf, [point.base], headers)
@@ -111,7 +140,7 @@ class Mirror:
 
     def check_leases(self, point: RebuildPlan) -> str:
         """Return a warning about the keys whose TTL would be guessed at a point, or ""."""
-        paths = [self.path / each.name for each in point.segments]
+        paths = [self._path_of(each) for each in point.segments]
         try:
             with self._lock(fcntl.LOCK_SH):
                 return lease_check.check_replay(
@@ -135,7 +164,7 @@ class Mirror:
             if (point := self.point()) is None:
                 raise errors.DataError("this unit has no verified backup of the primary yet")
             base = point.base
-            paths = [self.path / each.name for each in point.segments]
+            paths = [self._path_of(each) for each in point.segments]
             if problem := files.space_problem(self.path, base.size):
                 raise errors.TargetError(problem)
             target.unlink(missing_ok=True)
@@ -156,11 +185,10 @@ class Mirror:
     def _replay(self, target: pathlib.Path, plan: RebuildPlan, paths: list[pathlib.Path]) -> str:
         held = self.segments()
         try:
-            lineage.check(plan, paths, held, self._list_unusable(), lambda s: self.path / s.name)
+            lineage.check(plan, paths, held, self._list_unusable(), self._path_of)
             return rebuild.roll_forward(target, plan, paths, self._snapshots)
         except DamagedError as error:
-            for name in error.objects:
-                (self.path / name).with_suffix(_UNUSABLE).touch()
+            self._mark_unusable(error.objects)
             raise
 
     @contextlib.contextmanager

@@ -207,6 +207,23 @@ def test_reverted_cluster_returns_to_its_first_history_although_that_is_shorter(
     assert list(restored(site, {"time": "latest", "dry-run": True}).values()) == ["first"] * 3
 
 
+def test_standby_of_a_reverted_cluster_returns_to_the_first_history(site, tmp_path):
+    base = site.back_up(verified=True)
+    diverge(site, base, hidden=True)
+    primary = followers.Primary(archive_site.FOLDER, site.keys, 1.0, "export")
+    standby = followers.Follower(site.remote, primary, tmp_path / "standby")
+    standby.fetch_backup(base)
+
+    def promote() -> list[str]:
+        standby.fetch_changes(standby.survey())
+        standby.mirror.build(tmp_path / "promoted.db")
+        return list(read_keys(site, tmp_path / "promoted.db").values())
+
+    assert promote() == ["second"] * 4, "the primary has not noticed yet"
+    site.catalog.mark_reverted(base.cluster_id)
+    assert promote() == ["first"] * 3
+
+
 def test_two_histories_are_never_mixed(site, tmp_path):
     base = site.back_up(verified=True)
     second = diverge(site, base, hidden=True)
