@@ -168,7 +168,7 @@ class Export(records.Redacted, frozen=True):
             content = unpacker.decompress(base64.urlsafe_b64decode(found[1]), _MAX_BYTES)
             if unpacker.eof:
                 return msgspec.json.decode(content, type=cls)
-        except (ValueError, zlib.error, msgspec.DecodeError, RemoteError):
+        except (ValueError, zlib.error, msgspec.DecodeError, RecursionError, RemoteError):
             pass  # The error's text could quote a secret.
         raise ValueError("its export is incomplete or damaged")
 

@@ -58,7 +58,7 @@ def goal_state() -> dict[str, str]:
             raise kind(f"Juju cannot list the application's units: {reason}")
         goals = msgspec.json.decode(result.stdout, type=_GoalState).units or {}
         return {name: goal.status for name, goal in goals.items()}
-    except (OSError, subprocess.SubprocessError, ValueError) as error:
+    except (OSError, subprocess.SubprocessError, ValueError, RecursionError) as error:
         raise PeerError(f"Juju cannot list the application's units: {error!r}") from error
 
 
@@ -74,7 +74,7 @@ def units_from_status() -> frozenset[str]:
             return frozenset()
         found = msgspec.json.decode(result.stdout, type=dict[str, _ApplicationStatus])
         return frozenset(found["application-status"].units or ())
-    except (OSError, subprocess.SubprocessError, ValueError, KeyError):
+    except (OSError, subprocess.SubprocessError, ValueError, KeyError, RecursionError):
         return frozenset()
 
 

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import base64
 import json
+import zlib
 
 import pytest
 import yaml
@@ -30,6 +32,12 @@ def test_damaged_export_is_rejected(text):
     with pytest.raises(ValueError, match="export") as caught:
         Export.from_text(text)
     assert "PRIVATE" not in str(caught.value)
+
+
+def test_deeply_nested_export_is_rejected():
+    content = base64.urlsafe_b64encode(zlib.compress(b'{"x": ' + b"[" * 10**6)).decode()
+    with pytest.raises(ValueError, match="incomplete or damaged"):
+        Export.from_text(f"etcd-export-2:{content}")
 
 
 def test_repr_hides_the_secrets():

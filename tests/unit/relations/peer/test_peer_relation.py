@@ -765,6 +765,15 @@ def test_failing_goal_state_raises_peer_error(tmp_path, monkeypatch, script):
         goal_state.goal_state()
 
 
+def test_deeply_nested_unit_lists_count_as_malformed(tmp_path, monkeypatch):
+    (output := tmp_path / "output").write_text('{"application-status": {"x": ' + "[" * 10**6)
+    for name in ("goal-state", "status-get"):
+        fake_hook_tool(tmp_path, monkeypatch, f"cat {output}", name)
+    assert goal_state.units_from_status() == frozenset()
+    with pytest.raises(PeerError, match="Juju cannot list the application's units"):
+        goal_state.goal_state()
+
+
 def test_half_removed_application_makes_unit_list_use_fallback(juju, tmp_path, monkeypatch):
     """On Juju 3.6, a half-removed remote application breaks `goal-state` (juju#23212)."""
 
