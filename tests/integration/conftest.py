@@ -73,7 +73,8 @@ def juju_model(on_minijuju: bool) -> Callable[[], contextlib.AbstractContextMana
                 yield juju
             except Exception:  # The model is gone by the time pytest reports the failure.
                 with contextlib.suppress(jubilant.CLIError):
-                    print(juju.cli("status"), juju.debug_log(limit=200), sep="\n")
+                    errors = juju.cli("debug-log", "--replay", "--no-tail", "--level=ERROR")
+                    print(juju.cli("status"), errors, juju.debug_log(limit=200), sep="\n")
                 raise
 
     return model
