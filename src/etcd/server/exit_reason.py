@@ -151,33 +151,31 @@ def parse_failure(lines: Sequence[str]) -> ExitReason | None:
     Only fatal messages count, because other lines can contain text that clients sent.
     """
     fallback = ""
-    for line in reversed(lines):
-        text = _fatal_message(line)
-        if not text:
-            continue
-        if text.startswith(_GO_PANIC):
-            text += _logged_cause(text.removeprefix(_GO_PANIC), lines)
+    causes = _logged_causes(lines)
+    for message in dict.fromkeys(filter(None, map(_fatal_message, reversed(lines)))):
+        text = message + causes.get(message, "")
         if text.startswith("failed to repair WAL"):
             text += _repair_errors(lines)
-        for pattern, kind, message in _REASONS:
+        for pattern, kind, explanation in _REASONS:
             if re.search(pattern, text):
-                return _failure(kind, message, text, lines)
+                return _failure(kind, explanation, text, lines)
         fallback = fallback or text
     if fallback.startswith("[signal SIGSEGV") and _crashed_in_bootstrap(lines):
         return ExitReason(FailureKind.BAD_WAL, _WAL_DAMAGED)
     return _unclassified(fallback) if fallback else None
 
 
-def _logged_cause(panic: str, lines: Sequence[str]) -> str:
-    """Return the error of the log entry that caused a Go panic, as `: ERROR`, or "".
+def _logged_causes(lines: Sequence[str]) -> dict[str, str]:
+    """Return the error that etcd logged before each Go panic, as `: ERROR` or "", by its line.
 
     Go's crash report repeats only the entry's message. For example, `failed to open database`
     alone would suggest damage, although the error may be `permission denied`.
     """
-    entries = (_parse_entry(line) for line in reversed(lines))
-    logged = (each for each in entries if (each.get("level"), each.get("msg")) == ("panic", panic))
-    error = next((each.get("error") for each in logged), "")
-    return f": {error}" if error else ""
+    return {
+        f"{_GO_PANIC}{each.get('msg')}": f": {each['error']}" if each.get("error") else ""
+        for each in map(_parse_entry, lines)
+        if each.get("level") == "panic"
+    }
 
 
 def _repair_errors(lines: Sequence[str]) -> str:
