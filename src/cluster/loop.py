@@ -171,7 +171,8 @@ def _leave(hook: _Hook, plan: Plan, deadline: float) -> Generator[Request, Any, 
     """Act and plan again until the monotonic time `deadline`. Return the last plan.
 
     Rounds that make progress continue past the deadline, so that the unit can leave even on a slow
-    machine. `MAX_ROUNDS` of them in a row no longer count as progress.
+    machine. A failed removal counts too, because units that leave together must take turns.
+    `MAX_ROUNDS` such rounds in a row no longer count as progress.
     """
     shown = ""
     rounds_with_progress = 0
@@ -199,10 +200,9 @@ def _leave(hook: _Hook, plan: Plan, deadline: float) -> Generator[Request, Any, 
         if any(step.ends_hook for step in done):
             yield from _schedule_follow_up(plan)
             return plan
-        if error or all(_is_wait(step) for step in done):
-            rounds_with_progress = 0
-        else:
-            rounds_with_progress += 1
+        removes = any(isinstance(step, steps.RemoveMember) for step in plan.steps)
+        advanced = not error and not all(_is_wait(step) for step in done)
+        rounds_with_progress = rounds_with_progress + 1 if removes or advanced else 0
         plan = yield from _observe_and_plan(hook)
 
 

@@ -6,6 +6,10 @@ import time
 import pytest
 from cluster_under_test import Cluster, chaos, eventually
 
+from etcd.admin import lease_locks
+from etcd.client.api import Client
+from tls import pem_files
+
 
 @pytest.fixture(scope="module")
 def cluster(juju, etcd_charm) -> Cluster:
@@ -30,6 +34,27 @@ def test_no_write_is_lost_during_scaling(cluster: Cluster, tmp_path: pathlib.Pat
         cluster.juju.remove_unit(*list(leaving)[:2])
         cluster.wait_healthy(3)
     cluster.check(3, load)
+    assert cluster.failed_hooks() == []
+
+
+def test_leaving_leader_waits_for_its_turn(cluster: Cluster, tmp_path: pathlib.Path):
+    where = next(cluster.credentials(tmp_path).rglob("ca.crt")).parent
+    tls = pem_files.TLSFiles(where / "ca.crt", where / "client.crt", where / "client.key")
+
+    def count_refusals() -> int:
+        return cluster.juju.debug_log().count("Step RemoveMember failed")
+
+    cluster.juju.add_unit("etcd", num_units=4 - len(cluster.units()))
+    cluster.wait_healthy(4)
+    with (
+        Client(cluster.endpoints(), tls) as client,
+        lease_locks.acquire(client, lease_locks.STOP, wait=120) as held,
+    ):
+        assert held
+        before = count_refusals()
+        cluster.juju.remove_unit(cluster.leader())
+        eventually(lambda: count_refusals() >= before + 2, every=3)
+    cluster.wait_healthy(3)
     assert cluster.failed_hooks() == []
 
 

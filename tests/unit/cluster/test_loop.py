@@ -101,6 +101,16 @@ def test_member_stays_if_removal_still_fails_at_timeout():
     assert machine.now < 1000 + loop.LEADER_LEAVE_WAIT + 4
 
 
+@pytest.mark.parametrize(("turns", "blocked"), [(5, False), (loop.MAX_ROUNDS, True)])
+def test_leader_waits_for_its_turn_among_leaving_units(turns: int, blocked: bool):
+    removes = Plan((steps.RemoveMember(7),), plan.State.LEAVING, "")
+    left = [Plan(last, plan.State.LEAVING, "") for last in ((STOP,), ())]
+    machine = Machine(  # A removal is planned twice, because it is final.
+        [removes] * 2 * turns + left, seconds=15.0, fails={steps.RemoveMember(7): "another leaves"}
+    )
+    assert machine.run(leaves=True, leader=True).removal_blocked == blocked
+
+
 def test_extra_hook_of_leaving_unit_does_not_wait():
     machine = Machine([WAITS], seconds=1.0)
     ended = machine.run(leader=True)
