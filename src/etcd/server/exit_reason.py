@@ -152,7 +152,8 @@ def parse_failure(lines: Sequence[str]) -> ExitReason | None:
     """
     fallback = ""
     causes = _logged_causes(lines)
-    for message in dict.fromkeys(filter(None, map(_fatal_message, reversed(lines)))):
+    fatal = [message for line in reversed(lines) if (message := _fatal_message(line))]
+    for message in dict.fromkeys(fatal):
         text = message + causes.get(message, "")
         if text.startswith("failed to repair WAL"):
             text += _repair_errors(lines)
