@@ -154,7 +154,7 @@ OTHER_FILES = {
     " process._prepared",
     "what the start script writes": "service.needs_restart",
     "data, archives and reports": "dry_run._copy recorder.put unpacker._scan_zip"
-    " diff.create_private report_sections ownership.may_hold_data mirror._replay",
+    " diff.create_private report_sections ownership.may_hold_data mirror._mark_unusable",
     "the conversion of old files": "keeper_inputs._read_old machine_state.record_listening_urls",
     "locks": "hook_lock drain.collect_requests drain._open_request",
     "declared, but appended to": "journal.append",
