@@ -171,8 +171,8 @@ def _leave(hook: _Hook, plan: Plan, deadline: float) -> Generator[Request, Any, 
     """Act and plan again until the monotonic time `deadline`. Return the last plan.
 
     Rounds that make progress continue past the deadline, so that the unit can leave even on a slow
-    machine. A failed removal counts too, because units that leave together must take turns.
-    `MAX_ROUNDS` such rounds in a row no longer count as progress.
+    machine. A failed attempt to remove a member also counts as progress, because units that leave
+    together take turns. `MAX_ROUNDS` such rounds in a row no longer count.
     """
     shown = ""
     rounds_with_progress = 0

@@ -85,7 +85,8 @@ def check_stored_first(
     """Check that a plan for a cluster in `Listing.reverted` has the history from before that.
 
     `archive.without_fork` recognizes the later history by the names, but not once it has passed
-    the end of the earlier one. For the arguments and the errors, see `check`.
+    the end of the earlier one. A segment with an unknown upload time, which is 0, never counts as
+    the earlier one. For the arguments and the errors, see `check`.
     """
     paths = dict(zip(plan.segments, files, strict=True))
     unused = (s for s in listed if s.last > plan.base.revision and s not in paths)

@@ -54,7 +54,7 @@ def complete_until(plan: RebuildPlan) -> float:
 class Mirror:
     """The files `ID.db` and `ID.json` of a backup, and `CLUSTER/NAME.seg` of each segment.
 
-    An empty `CLUSTER/NAME.unusable` marks a segment that is intact, but cannot be replayed.
+    An empty `CLUSTER/NAME.unusable` marks a segment that is intact, but must not be replayed.
     """
 
     def __init__(self, workdir: pathlib.Path, snapshots: SnapshotFiles = SNAPSHOTS) -> None:
@@ -104,14 +104,15 @@ class Mirror:
                 path.unlink()
 
     def keep_first_history(self, listed: Iterable[Segment]) -> None:
-        """Mark the segments that the primary uploaded after it went back in time as unusable.
+        """Stop using the segments that the primary uploaded after it went back in time.
 
-        `listed` supplies the times of the uploads, which the mirror does not store.
+        `listed` supplies the upload times, which the mirror does not store.
         """
+        # Segments are equal whatever their upload time, so this finds the copy that has one.
         dated = {each: each for each in listed}
-        held = [dated.get(each, each) for each in self.segments()]
         # A damaged file must not end a promotion here, because `build` replaces such files.
         with self._lock(fcntl.LOCK_SH), contextlib.suppress(errors.ArchiveError):
+            held = [dated.get(each, each) for each in self.segments()]
             while point := self.point():
                 segments = tuple(dated.get(each, each) for each in point.segments)
                 plan = structs.replace(point, segments=segments)

@@ -153,7 +153,7 @@ def parse_failure(lines: Sequence[str]) -> ExitReason | None:
     fallback = ""
     causes = _logged_causes(lines)
     fatal = [message for line in reversed(lines) if (message := _fatal_message(line))]
-    for message in dict.fromkeys(fatal):
+    for message in dict.fromkeys(fatal):  # A repeated message is examined only once.
         text = message + causes.get(message, "")
         if text.startswith("failed to repair WAL"):
             text += _repair_errors(lines)
@@ -167,7 +167,7 @@ def parse_failure(lines: Sequence[str]) -> ExitReason | None:
 
 
 def _logged_causes(lines: Sequence[str]) -> dict[str, str]:
-    """Return the error that etcd logged before each Go panic, as `: ERROR` or "", by its line.
+    """Map each `panic: MESSAGE` line to the error that etcd logged for it, as `: ERROR` or "".
 
     Go's crash report repeats only the entry's message. For example, `failed to open database`
     alone would suggest damage, although the error may be `permission denied`.
