@@ -442,7 +442,8 @@ def _back_up(view: BackupView, folder: Assessment) -> Step | None:
     if view.poll.writes_blocked and not view.is_fresh:
         return ListFolder()
     newest = folder.newest
-    if newest and _is_unchanged(view, folder) and not _is_backup_requested(view, folder):
+    requested = _is_backup_requested(view, folder)
+    if newest and _is_unchanged(view, folder) and not requested:
         # Enabling authentication creates no revision.
         if CheckAuth not in view.done:
             return CheckAuth(newest)
@@ -455,12 +456,14 @@ def _back_up(view: BackupView, folder: Assessment) -> Step | None:
         return Claim(required=True)
     # If backups come faster than they are verified, comparing them all would only load the
     # cluster. The next verification then waits for a compared backup, unless none follows.
+    # A requested backup must not wait: the secondary remote gets it only once it is verified.
     interval = view.config.backups.interval
     busy = view.verifying.in_use or view.verifying.not_before > view.now + interval
     last = next(iter(folder.current), None)
     replaces = last is not None and _is_suspect(last)
     urgent = replaces or (last is not None and last.revision < find_hole_end(view))
-    return BackUp(urgent or not busy or interval >= _ALWAYS_COMPARED, urgent, replaces)
+    compare = urgent or requested or not busy or interval >= _ALWAYS_COMPARED
+    return BackUp(compare, urgent, replaces)
 
 
 def _is_suspect(backup: Manifest) -> bool:
@@ -484,8 +487,8 @@ def _is_unchanged(view: BackupView, folder: Assessment) -> bool:
 def _is_backup_requested(view: BackupView, folder: Assessment) -> bool:
     """Return whether an extra backup is needed.
 
-    That is so after an unsound backup, a hole in the archive, a downgrade, or a change to the
-    users.
+    That is so after an unsound backup, a hole in the archive, a downgrade, a new passphrase, or a
+    change to the users.
     """
     if not folder.current:
         return False

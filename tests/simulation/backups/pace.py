@@ -269,7 +269,9 @@ class Pace:
             require(busy and app.options["interval"] < HOUR, "a backup is not compared")
             self._last["uncompared"] = world.now
         elif "backup" in requests:
-            needless = busy and self._verified_source == _identify_source(world)
+            last = self._before.status.backups.newest_at
+            asked = world.machine.archiver and archiver_status.FILE.read().wanted > last
+            needless = busy and not asked and self._verified_source == _identify_source(world)
             require(not needless or app.options["interval"] >= HOUR, "a comparison is needless")
             self._last["uncompared"] = -math.inf
         folder = records.read_folder(world, "primary")

@@ -199,7 +199,7 @@ def test_unsound_backup_is_replaced_at_once(changes, replacements, replaced):
     [
         (60, {"gap_end": 8}, 0, [BackUp(compare=True, urgent=True)]),
         (60, {}, 8, [BackUp(compare=True, urgent=True)]),
-        (60, {"wanted": NOW}, 0, [BackUp(compare=False)]),
+        (60, {"wanted": NOW}, 0, [BackUp(compare=True)]),
         (59, {}, 8, []),
         (60, {}, 5, []),
         (60, {}, 10, []),
