@@ -456,7 +456,7 @@ def _back_up(view: BackupView, folder: Assessment) -> Step | None:
         return Claim(required=True)
     # If backups come faster than they are verified, comparing them all would only load the
     # cluster. The next verification then waits for a compared backup, unless none follows.
-    # A requested backup must not wait: the secondary remote gets it only once it is verified.
+    # An extra backup is always compared: the secondary remote gets it only once it is verified.
     interval = view.config.backups.interval
     busy = view.verifying.in_use or view.verifying.not_before > view.now + interval
     last = next(iter(folder.current), None)
