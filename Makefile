@@ -42,7 +42,7 @@ quick: setup ## Run ruff and the fast unit tests (about a minute)
 	@$(AS_OWNER) $(PYTHON) -m ruff format --quiet --check .
 	@$(AS_OWNER) $(PYTHON) scripts/suite.py run quick $(PYTEST)
 
-test: setup-tests ## Run the checks that every change must pass (8 to 16 minutes)
+test: setup-tests ## Run the checks that every change must pass (8 to 18 minutes)
 	@$(AS_TESTER) scripts/test
 
 lint: setup ## Run the linters and the type checker, and build the manual
