@@ -193,3 +193,19 @@ def test_juju4_model_needs_ssh_key(home: Home, probe: str) -> None:
         assert (home.directory / "hostname").read_text().startswith("juju-")
     finally:
         home.call("destroy_model", model="four", force=True, destroy_storage=True)
+
+
+def test_controller_exits_if_a_background_thread_receives_the_signal(
+    tmp_path: pathlib.Path,
+) -> None:
+    client.call("add_model", {"name": "m"}, directory=tmp_path)
+    pid = int((tmp_path / "pid").read_text())
+    tasks = pathlib.Path(f"/proc/{pid}/task")
+    time.sleep(1)  # The request's thread ends, and the main thread waits for the next request.
+    thread = next(int(each.name) for each in tasks.iterdir() if int(each.name) != pid)
+    os.kill(thread, signal.SIGTERM)  # Linux prefers the thread whose ID it is given.
+    try:
+        until(lambda: not tasks.exists(), "the daemon has exited", 20)
+    finally:
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(pid, signal.SIGKILL)

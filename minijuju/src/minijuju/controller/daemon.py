@@ -32,12 +32,17 @@ class Server:
         with paths.socket_path(directory, "socket") as path:
             self._socket.bind(path)
         self._socket.listen(128)
+        # Python runs signal handlers in the main thread, and does not interrupt its `accept` for a
+        # signal that another thread received.
+        self._socket.settimeout(0.5)
 
     def serve(self) -> None:
         """Accept connections until `close` is called."""
         while True:
             try:
                 connection, _ = self._socket.accept()
+            except TimeoutError:
+                continue
             except OSError:
                 return
             threading.Thread(
