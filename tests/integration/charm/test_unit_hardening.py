@@ -167,5 +167,11 @@ def test_etcd_admin_ignores_callers_directory_and_environment(
     )
     assert "Verified" in proven
     assert cluster.shell(unit, "test ! -e /root/owned && echo none").strip() == "none"
-    loose = "find /var/lib/etcd /etc/etcd /run/etcd-charm -perm /022 ! -type l"
+    # The keeper may be verifying a backup too. It then gives `etcd-worker` a writable directory
+    # inside one that only root can enter.
+    private = "-path '/var/lib/etcd/backup/keeper/proof*' -type d -user root -perm 700"
+    loose = (
+        "find /var/lib/etcd /etc/etcd /run/etcd-charm -ignore_readdir_race "
+        f"{private} -prune -o -perm /022 ! -type l -print"
+    )
     assert cluster.shell(unit, loose).strip() == ""
