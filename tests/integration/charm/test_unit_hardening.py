@@ -131,7 +131,8 @@ def test_hook_takes_ownership_of_folders_back_from_etcd_user(
         "rm -rf /var/lib/etcd/backup && ln -s /etc/profile.d /var/lib/etcd/backup && echo planted"
     )
     assert as_etcd(cluster, unit, plant).strip() == "planted"
-    cluster.juju.config("etcd", {"heartbeat-interval": 150})
+    with cluster.restarting():  # The next test compares a backup, which needs both members.
+        cluster.juju.config("etcd", {"heartbeat-interval": 150})
     look = "stat -c '%U:%G %a' /var/lib/etcd /var/lib/etcd/current"
     eventually(lambda: cluster.shell(unit, look).split("\n")[0] == "root:etcd 710", timeout=90)
     cluster.wait_healthy(UNITS)
