@@ -33,7 +33,7 @@ class Server:
             self._socket.bind(path)
         self._socket.listen(128)
         # Python runs signal handlers in the main thread, and does not interrupt its `accept` for a
-        # signal that another thread received.
+        # signal that another thread received. The timeout lets the handler run anyway.
         self._socket.settimeout(0.5)
 
     def serve(self) -> None:
