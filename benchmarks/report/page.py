@@ -57,6 +57,11 @@ watchers. A fifth of the requests are writes. Large is 500,000 keys, 200 writes 
 watchers. The client knows all members, and does not retry. Each row is a single run. A bold
 figure misses its goal.
 
+The medium backup misses its goal. The raft leader stalled for a second while it verified the
+backup, so the others elected a new one. The likely cause is the verification's copy of the
+snapshot, which has no rate limit. The last three rows of that table are approximate, because other
+work ran on the host.
+
 Leave 30% of the CPU time free, because two members carry the load while the third is away.
 Otherwise `defrag` can fail requests and lose leases. Short leases also need a fast disk, because
 each renewal waits for the raft leader to apply its log.
