@@ -37,7 +37,7 @@ from backup.catalog.repository import Catalog
 from backup.comparison import BackupComparison
 from cluster.model import versions
 from etcd.changelog import auth, last_write
-from etcd.client import responses, snapshot_pace
+from etcd.client import responses, snapshot_pace, snapshot_stream
 from etcd.client.api import Client
 from etcd.client.responses import EndpointStatus
 from etcd.datadir import inspection
@@ -132,6 +132,7 @@ def create_backup(
     comparison_wait: float = math.inf,
     comparison_delay: float = 0.0,
     on_demand: bool = False,
+    write_rate: float = math.inf,
 ) -> Manifest:
     """Take a snapshot of one member, compress it if that saves space, and upload it.
 
@@ -153,6 +154,7 @@ def create_backup(
         comparison_delay: seconds after which the comparison starts. A backup that is stored
             sooner is left for its verification to compare.
         on_demand: see `Manifest`.
+        write_rate: the most bytes per second for the compacted and the compressed copy.
 
     Raises:
         errors.EtcdError: the snapshot failed.
@@ -184,10 +186,11 @@ def create_backup(
             say(f"The backup is not compressed or compacted, because {no_room}")
         elif compact:
             manifest = structs.replace(manifest, full_size=manifest.size)
-            manifest = _remove_free_pages(manifest, path, say)
+            manifest = _remove_free_pages(manifest, path, say, write_rate)
         comparison.provide(path)
         if not no_room:
-            manifest, path = _compress(manifest, path, compressor or Compressor(path))
+            compressor = compressor or Compressor(path, snapshot_stream.limit_rate(write_rate))
+            manifest, path = _compress(manifest, path, compressor)
         return _upload(catalog, manifest, path, comparison.finish)
 
 
@@ -368,13 +371,26 @@ def _check_space(workdir: pathlib.Path, size: int) -> None:
         raise errors.TargetError(f"no backup was taken: {problem}. Free some space")
 
 
-def compress_snapshot(manifest: Manifest, path: pathlib.Path) -> tuple[Manifest, pathlib.Path]:
+def compress_snapshot(
+    manifest: Manifest,
+    path: pathlib.Path,
+    write_rate: float = math.inf,
+    check: Callable[[], None] = lambda: None,
+) -> tuple[Manifest, pathlib.Path]:
     """Replace a staged snapshot with a compressed copy. Return the new manifest and file.
+
+    `write_rate` is as for `create_backup`, and `check` as for `stage_snapshot`.
 
     Raises:
         RemoteError: the copy cannot be written, or does not decompress to the snapshot.
     """
-    manifest, path = _compress(manifest, path, Compressor(path, always=True))
+    pause = snapshot_stream.limit_rate(write_rate)
+
+    def written(size: int) -> None:
+        check()
+        pause(size)
+
+    manifest, path = _compress(manifest, path, Compressor(path, written, always=True))
     _check_compression(manifest, path)
     return manifest, path
 
@@ -489,7 +505,7 @@ def _await_compaction(client: Client) -> None:
 
 
 def _remove_free_pages(
-    manifest: Manifest, path: pathlib.Path, say: Callable[[str], None]
+    manifest: Manifest, path: pathlib.Path, say: Callable[[str], None], write_rate: float
 ) -> Manifest:
     """Replace a snapshot with a copy that has no free pages, and return its manifest.
 
@@ -497,7 +513,7 @@ def _remove_free_pages(
     """
     live = path.with_name("live.db")
     try:
-        size, sha256 = bbolt_writer.copy_rows(path, live)
+        size, sha256 = bbolt_writer.copy_rows(path, live, snapshot_stream.limit_rate(write_rate))
         if etcd_snapshot.check_pages(live) != etcd_snapshot.check_pages(path):
             raise errors.BadHashError(
                 "the data in the copy has a different checksum than the original"

@@ -32,8 +32,10 @@ _JITTER = 0.1  # share of the interval by which a backup may start early; it nev
 # in bursts and put load on two machines.
 _READ_RATE = 16 << 20
 _TRANSFER_RATE = 4 << 20
+# The limit for copies of the snapshot on etcd's disk, which is well below a slow disk's speed.
+_WRITE_RATE = 32 << 20
 URGENT_RATE = 64 << 20
-"""Both limits for a backup without which new writes cannot be restored."""
+"""All limits for a backup without which new writes cannot be restored."""
 _SHARE = 0.25  # share of the interval that a backup may take
 _RETRY = (15.0, 900.0)  # delay after the first failure, and the longest delay
 _RETRY_LEAST = 10.0
@@ -134,10 +136,12 @@ class RateLimits(msgspec.Struct, frozen=True):
     Attributes:
         read: for reading the snapshot from etcd.
         transfer: for the upload, and for the download that verifies it.
+        write: for each further copy on the local disk, such as the compressed or the restored one.
     """
 
     read: float
     transfer: float
+    write: float
 
 
 def rate_limits(size: int, every: float, *, urgent: bool = False) -> RateLimits:
@@ -147,7 +151,7 @@ def rate_limits(size: int, every: float, *, urgent: bool = False) -> RateLimits:
     """
     least = 2 * size / (every * _SHARE) if every else 0.0
     least = max(least, URGENT_RATE if urgent else 0.0)
-    return RateLimits(max(_READ_RATE, least), max(_TRANSFER_RATE, least))
+    return RateLimits(max(_READ_RATE, least), max(_TRANSFER_RATE, least), max(_WRITE_RATE, least))
 
 
 def next_backup_time(last: float | None, every: float, seed: str, cron: str = "") -> float | None:

@@ -38,7 +38,7 @@ from etcd.client import responses, snapshot_pace
 from etcd.client.api import Client
 from etcd.faults import consistency, copy_hashes
 from etcd.faults.consistency import MemberVerdict
-from machine import processes
+from machine import processes, writeback
 from machine.memory_file import memory_file
 from tls import pem_files
 
@@ -193,7 +193,8 @@ def verify_backup(
     """
     limits = VerificationLimits.of(manifest.size, config.workspace.memory)
     work = functools.partial(_verify_backup, config, manifest, limits)
-    return _run(work, limits.seconds + manifest.size / _MIN_DOWNLOAD_RATE, cancelled)
+    seconds = limits.seconds + manifest.size / _MIN_DOWNLOAD_RATE
+    return _run(work, seconds, cancelled, throttle=_throttle(config, manifest))
 
 
 def _verify_backup(
@@ -226,7 +227,8 @@ def verify_archive(
         InconclusiveError: the verification could not finish. The archive may be good.
     """
     seconds = VerificationLimits().seconds + plan.cost / _MIN_DOWNLOAD_RATE
-    _run(functools.partial(_verify_archive, config, plan, target), seconds, cancelled)
+    work = functools.partial(_verify_archive, config, plan, target)
+    _run(work, seconds, cancelled, throttle=_throttle(config, target))
 
 
 def _verify_archive(config: keeper_files.Config, plan: RebuildPlan, target: Manifest) -> None:
@@ -238,6 +240,12 @@ def _verify_archive(config: keeper_files.Config, plan: RebuildPlan, target: Mani
     path = _fetch(config, base, point, plan.segments).path
     if not kv_hash.matches_hash(path, target.revision, target.hash_compacted, target.hash):
         raise verify.MismatchError.between(base, target)
+
+
+def _throttle(config: keeper_files.Config, backup: Manifest) -> writeback.Throttle:
+    """Return the limit for the writes of a verification, which share etcd's disk."""
+    rate = schedule.rate_limits(backup.size, config.backups.interval).write
+    return writeback.Throttle(config.workspace.own_workdir, rate)
 
 
 def _fetch(
@@ -266,11 +274,12 @@ def _run[T](
     seconds: float,
     cancelled: threading.Event | None = None,
     check: Callable[[], None] = lambda: None,
+    throttle: writeback.Throttle | None = None,
 ) -> T:
     """Return the result of `work`, which runs in a child process, or raise its error.
 
     The child and its descendants are killed after `seconds`, when `cancelled` is set, or when
-    `check` raises.
+    `check` raises. `throttle` limits their writes.
     """
     with memory_file("work", pickle.dumps(work)) as request:
         process = processes.start(
@@ -283,9 +292,12 @@ def _run[T](
         )
     limit = seconds + _GRACE
     deadline = time.monotonic() + limit
+    interval = writeback.THROTTLE_INTERVAL if throttle else _POLL_INTERVAL
     with process:
         try:
-            while (output := _read_output(process)) is None:
+            while (output := _read_output(process, interval)) is None:
+                if throttle:
+                    throttle.check(process.pid)
                 check()
                 if cancelled and cancelled.is_set():
                     raise _unfinished("was cancelled")
@@ -302,10 +314,10 @@ def _run[T](
     return result
 
 
-def _read_output(process: subprocess.Popen[bytes]) -> bytes | None:
-    """Return all that a process has printed, or None if it is still running after a moment."""
+def _read_output(process: subprocess.Popen[bytes], seconds: float) -> bytes | None:
+    """Return all that a process has printed, or None if it is still running after `seconds`."""
     with contextlib.suppress(subprocess.TimeoutExpired):
-        return process.communicate(timeout=_POLL_INTERVAL)[0]
+        return process.communicate(timeout=seconds)[0]
     return None
 
 

@@ -149,6 +149,7 @@ class EtcdAccess(MemberAccess):
                 lock_timeout=_DEFRAG_WAIT,
                 compact=config.backups.compact,
                 comparison_wait=config.backups.interval if compare else 0.0,
+                write_rate=pace.write,
             )
 
     @contextlib.contextmanager
@@ -160,6 +161,7 @@ class EtcdAccess(MemberAccess):
         `size` is the database's bytes. `give_way` is called often, and may raise to cancel.
         """
         workdir = pathlib.Path(config.workspace.workdir)  # The scheduler may clear `own_workdir`.
+        pace = schedule.rate_limits(size, config.snapshots.local_snapshot_interval)
         with (
             writeback.flush_steadily(workdir),
             create.stage_snapshot(
@@ -171,16 +173,15 @@ class EtcdAccess(MemberAccess):
                     config.workspace.data_root,
                     config.lineage.highest_revision,
                 ),
-                pace=schedule.rate_limits(size, config.snapshots.local_snapshot_interval).read,
+                pace=pace.read,
                 check=give_way,
                 lock=self._lock,
                 lock_timeout=0.0,
             ) as (manifest, path),
         ):
             _check_pages(path)
-            give_way()
             # Always compress: `backup.restore.fetch` relies on that.
-            yield create.compress_snapshot(manifest, path)
+            yield create.compress_snapshot(manifest, path, pace.write, give_way)
 
     def verify_backup(
         self, config: Config, manifest: Manifest, cancelled: threading.Event | None

@@ -1,18 +1,24 @@
-"""Flush whole file systems, for files that other programs write."""
+"""Keep large writes, also those of other programs, from delaying etcd's syncs."""
 
 from __future__ import annotations
 
 import contextlib
 import ctypes
 import os
+import signal
+import time
 from typing import TYPE_CHECKING
 
 import background
+from machine import files
 
 if TYPE_CHECKING:
     import pathlib
 
-_INTERVAL = 0.1  # seconds
+THROTTLE_INTERVAL = 0.01
+"""Seconds between calls of `Throttle.check`. A program can write about 10 MB in that time."""
+_INTERVAL = 0.1  # seconds between flushes
+_MAX_PAUSE = 0.5  # seconds; etcd reserves 64 MB for a log file at once, and writes none of it
 
 
 def flush(directory: pathlib.Path | str) -> None:
@@ -33,7 +39,8 @@ def flush_steadily(directory: pathlib.Path) -> contextlib.AbstractContextManager
     syncs wait behind them. The whole file system is flushed, because other programs write the
     files. Errors are ignored: those programs report them.
 
-    This does not slow the writer, so a writer that can outrun the disk must limit its own rate.
+    This does not slow the writer, so a writer that can outrun the disk must limit its own rate, or
+    have a `Throttle`.
     """
 
     def try_flush() -> None:
@@ -41,3 +48,34 @@ def flush_steadily(directory: pathlib.Path) -> contextlib.AbstractContextManager
             flush(directory)
 
     return background.repeating("flush", try_flush, _INTERVAL)
+
+
+class Throttle:
+    """Limits how fast a process group fills a directory's file system, in bytes per second.
+
+    `etcdutl` has no rate limit, and copies a database as fast as memory allows. Flushing that
+    stops etcd's syncs for long enough to cause an election. A limit through systemd would need the
+    I/O controller, which containers lack, so the processes are suspended instead.
+
+    The measure is the free space, because the files may be hidden from this process. Other
+    programs' writes therefore count too, but only while the group runs, so it always advances.
+    """
+
+    def __init__(self, directory: pathlib.Path, rate: float) -> None:
+        self._directory = directory
+        self._rate = rate
+        self._free = files.free_bytes(directory)
+        self._since = time.monotonic()
+
+    def check(self, group: int) -> None:
+        """Suspend a process group until its writes since the last call are within the limit."""
+        free = files.free_bytes(self._directory)
+        ahead = (self._free - free) / self._rate - (time.monotonic() - self._since)
+        if ahead > 0:
+            os.killpg(group, signal.SIGSTOP)
+            try:
+                time.sleep(min(ahead, _MAX_PAUSE))
+                free = files.free_bytes(self._directory)
+            finally:
+                os.killpg(group, signal.SIGCONT)
+        self._free, self._since = free, time.monotonic()

@@ -8,6 +8,7 @@ import fcntl
 import os
 import pathlib
 import subprocess
+from collections.abc import Callable
 from typing import IO
 
 import progress
@@ -58,9 +59,16 @@ class Compressor:
         target: the compressed file.
     """
 
-    def __init__(self, source: pathlib.Path, *, always: bool = False) -> None:
+    def __init__(
+        self,
+        source: pathlib.Path,
+        written: Callable[[int], None] = lambda _: None,
+        *,
+        always: bool = False,
+    ) -> None:
         """Start compressing into a file next to `source`, which may then be renamed.
 
+        `written` is called regularly with the size of `target`. It may sleep, or raise to cancel.
         With `always`, do not give up on a file that is small or that hardly shrinks.
 
         Raises:
@@ -69,6 +77,7 @@ class Compressor:
         """
         self.method = "zstd" if processes.which("zstd") else "gzip"
         self.target = source.with_name("packed")
+        self._written = written
         self._always = always
         self._sent = 0
         with contextlib.ExitStack() as stack:
@@ -92,6 +101,7 @@ class Compressor:
                 if not (sent := os.sendfile(pipe, self._source.fileno(), self._sent, _CHUNK)):
                     break
                 self._sent += sent
+                self._written(self.target.stat().st_size)
 
     def finish(self) -> SnapshotHasher | None:
         """Compress the rest, and return the digest of `target`, or None if it saves too little.

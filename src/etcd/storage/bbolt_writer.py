@@ -17,7 +17,7 @@ import itertools
 import os
 import pathlib
 import struct
-from collections.abc import Generator, Iterable, Mapping
+from collections.abc import Callable, Generator, Iterable, Mapping
 from typing import BinaryIO
 
 from etcd.storage import bbolt
@@ -59,17 +59,28 @@ def create_like(
         editor.finish()
 
 
-def copy_rows(source: pathlib.Path, target: pathlib.Path) -> tuple[int, str]:
+def copy_rows(
+    source: pathlib.Path, target: pathlib.Path, copied: Callable[[int], None] = lambda _: None
+) -> tuple[int, str]:
     """Write a snapshot with the rows of `source` and no free pages. Return its size and SHA-256.
 
-    bbolt never shrinks its file. This does, like `defrag`, but with no load on etcd. Errors are
-    as for `edit`.
+    bbolt never shrinks its file. This does, like `defrag`, but with no load on etcd. `copied`
+    is called with the bytes of the values so far, and may sleep. Errors are as for `edit`.
     """
+    done = 0
+
+    def read_rows(name: bytes) -> Iterable[tuple[bytes, bytes]]:
+        nonlocal done
+        for key, value in file.items(file.bucket(name)):
+            yield key, value
+            done += len(value)
+            copied(done)
+
     with bbolt.File(source) as file:
         if unknown := file.bucket_names() - bbolt.ETCD_BUCKETS:  # It could have nested buckets.
             raise FormatError(f"{min(unknown)[:40]!r} is not a known etcd bucket")
         names = sorted(file.bucket_names())
-        create_like(file, target, {name: file.items(file.bucket(name)) for name in names})
+        create_like(file, target, {name: read_rows(name) for name in names})
     return append_hash(target)
 
 

@@ -181,14 +181,13 @@ def test_failed_verification_is_reported(unit, monkeypatch):
 def test_stuck_verification_does_not_delay_backups(unit, etcd, monkeypatch):
     start, children = processes.start, list[subprocess.Popen[bytes]]()
 
-    def start_stopped(*arguments, **options) -> subprocess.Popen[bytes]:
-        child = start(*arguments, **options)
-        if threading.current_thread().name == "verification" and "backup.worker" in child.args:
-            child.send_signal(signal.SIGSTOP)
-            children.append(child)
-        return child
+    def start_stuck(command, **options) -> subprocess.Popen[bytes]:
+        if threading.current_thread().name == "verification" and "backup.worker" in command:
+            children.append(start(["sleep", "infinity"], **options))
+            return children[-1]
+        return start(command, **options)
 
-    monkeypatch.setattr(processes, "start", start_stopped)
+    monkeypatch.setattr(processes, "start", start_stuck)
     first = unit.until(lambda s: s.backups.newest and children).backups.newest
     for count in (2, 3):
         write(etcd, str(count))

@@ -1,5 +1,7 @@
 """The keeper's task for local snapshots, with a real etcd."""
 
+import collections
+import os
 import pathlib
 import shutil
 import tempfile
@@ -9,14 +11,15 @@ import backup_parts
 import pytest
 
 import errors
-from backup import create, schedule, worker
+from backup import schedule, worker
+from backup.catalog import compression
 from backup.local import policy
 from backup.local.store import LocalSnapshot, LocalStore
 from backup.restore import snapshot_file
 from cluster.maintenance import room
 from cluster.maintenance.model import Hold
 from etcd.admin import lease_locks
-from etcd.client import metrics
+from etcd.client import metrics, snapshot_stream
 from etcd.client.api import Client
 from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import Stamp
@@ -239,11 +242,30 @@ def test_no_snapshot_is_deleted_during_a_restore(unit, monkeypatch, cause):
 
 @pytest.mark.slow
 def test_restore_that_begins_during_a_snapshot_keeps_the_oldest(unit, monkeypatch):
-    old, compress = unit.fill(COUNT), create.compress_snapshot
+    old, check = unit.fill(COUNT), compression.check
     monkeypatch.setattr(
-        create, "compress_snapshot", lambda *args: unit.hold(Hold.RESTORE) or compress(*args)
+        compression, "check", lambda *args: unit.hold(Hold.RESTORE) or check(*args)
     )
     assert unit.poll()[1:] == old
+
+
+def test_restore_cancels_the_compression(unit, monkeypatch):
+    old = unit.fill(COUNT)
+    monkeypatch.setattr(snapshot, "check_pages", lambda _: unit.hold(Hold.RESTORE))
+    assert unit.poll() == old and not unit.error
+    assert not list(pathlib.Path(unit.config.workspace.workdir).iterdir())
+
+
+def test_compression_is_rate_limited(unit, etcd, monkeypatch):
+    """Values that a client has encrypted do not shrink, so zstd writes them at full speed."""
+    with etcd.client() as client:
+        for number in range(8):
+            client.put(f"encrypted/{number}", os.urandom(1 << 20))
+    sizes = collections.defaultdict(list)
+    monkeypatch.setattr(snapshot_stream, "limit_rate", lambda rate: sizes[rate].append)
+    [taken] = unit.poll()
+    written = [0, *sizes[32 << 20], taken.manifest.stored_size]
+    assert len(written) > 8 and written == sorted(written) and written[-1] > 8 << 20
 
 
 def test_last_snapshot_stays_while_the_member_is_down(unit, monkeypatch):

@@ -131,12 +131,18 @@ def test_jitter_advances_backup_by_at_most_a_tenth_of_the_interval(last, every, 
 
 
 @pytest.mark.parametrize(
-    ("mebibytes", "every", "read", "moved"),
-    [(64, 3600, 16, 4), (64, 0, 16, 4), (64, 60, 16, 9), (64, 30, 17, 17), (1024, 30, 273, 273)],
+    ("mebibytes", "every", "rates"),
+    [
+        (64, 3600, (16, 4, 32)),
+        (64, 0, (16, 4, 32)),
+        (64, 60, (16, 9, 32)),
+        (64, 30, (17, 17, 32)),
+        (1024, 30, (273, 273, 273)),
+    ],
 )
-def test_rate_limit_lets_backup_finish_within_its_interval(mebibytes, every, read, moved):
+def test_rate_limit_lets_backup_finish_within_its_interval(mebibytes, every, rates):
     pace = schedule.rate_limits(mebibytes << 20, every)
-    assert (round(pace.read / 2**20), round(pace.transfer / 2**20)) == (read, moved)
+    assert tuple(round(each / 2**20) for each in (pace.read, pace.transfer, pace.write)) == rates
 
 
 def test_first_backup_is_due_unless_backups_are_off():

@@ -5,8 +5,11 @@ from __future__ import annotations
 import concurrent.futures
 import contextlib
 import functools
+import itertools
 import os
+import pathlib
 import signal
+import subprocess
 import time
 import types
 
@@ -14,7 +17,7 @@ import pytest
 
 from backup import verify, worker
 from etcd.client.snapshot_stream import _STRIDE, limit_rate
-from machine import processes
+from machine import processes, waiting, writeback
 from support import keeper_config, memory_store
 
 
@@ -59,7 +62,7 @@ def test_backup_without_a_recorded_hash_is_compared_with_the_members(tmp_path, m
     monkeypatch.setattr(worker.os, "nice", lambda _: None)
     monkeypatch.setattr(verify, "compare_hash", compare)
     monkeypatch.setattr(verify, "verify_snapshot", lambda *_, **__: None)
-    monkeypatch.setattr(worker, "_run", lambda work, *_: work())
+    monkeypatch.setattr(worker, "_run", lambda work, *_, **__: work())
     monkeypatch.setattr(worker, "_fetch", lambda *_: worker.fetch.Fetched(tmp_path))
     manifest = memory_store.add(memory_store.Store(), 0, 10, size=8 << 30, cluster_id=7)
     config = keeper_config.build(folder=tmp_path)
@@ -94,3 +97,33 @@ def test_child_is_killed_at_its_timeout(monkeypatch):
     monkeypatch.setattr(worker, "_GRACE", 0)
     with pytest.raises(verify.InconclusiveError, match="took more than"):
         worker._run(functools.partial(time.sleep, 600), 0.1)
+
+
+def test_throttle_suspends_the_programs_that_the_child_starts(tmp_path, monkeypatch):
+    """The program stands in for `etcdutl`, and runs until it has been seen suspended."""
+    pid, seen = tmp_path / "pid", tmp_path / "seen"
+    script = f"echo $$ >{pid}.new; mv {pid}.new {pid}; until [ -e {seen} ]; do sleep 0.01; done"
+
+    def look(_):
+        if pid.exists() and not seen.exists():
+            status = pathlib.Path(f"/proc/{int(pid.read_text())}/status")
+            if waiting.wait_until(lambda: "T (stopped)" in status.read_text(), 1, interval=0.01):
+                seen.touch()
+
+    free = itertools.count(step=-(1 << 30))
+    clock = types.SimpleNamespace(monotonic=time.monotonic, sleep=look)
+    monkeypatch.setattr(writeback.files, "free_bytes", lambda _: next(free))
+    monkeypatch.setattr(writeback, "time", clock)
+    work = functools.partial(subprocess.call, ["sh", "-c", script])
+    assert worker._run(work, 1.0, throttle=writeback.Throttle(tmp_path, 1)) == 0
+
+
+def test_both_verifications_are_throttled_on_the_data_disk(tmp_path, monkeypatch):
+    throttles = []
+    monkeypatch.setattr(writeback, "Throttle", lambda *args: args)
+    monkeypatch.setattr(worker, "_run", lambda *_, throttle: throttles.append(throttle))
+    manifest = memory_store.add(memory_store.Store(), 0, 10, size=500 << 20)
+    config = keeper_config.build(folder=tmp_path, interval=3600.0)
+    worker.verify_backup(config, manifest)
+    worker.verify_archive(config, types.SimpleNamespace(cost=1), manifest)
+    assert throttles == [(config.workspace.own_workdir, 32 << 20)] * 2

@@ -1,9 +1,11 @@
-"""Flushing a file system in the background."""
+"""Flushing a file system in the background, and slowing the programs that fill it."""
 
 from __future__ import annotations
 
 import os
 import queue
+import signal
+import sys
 import threading
 import types
 
@@ -24,3 +26,43 @@ def test_flushing_repeats_until_the_block_fails(tmp_path, monkeypatch):
         assert [flushed.get(timeout=60) for _ in range(2)] == [str(work)] * 2
         raise KeyError
     assert set(threading.enumerate()) <= threads
+
+
+class Disk:
+    """A throttle of 100 bytes a second, on a disk and a clock that the test moves."""
+
+    def __init__(self, monkeypatch, folder):
+        self.free, self.now, self.events = 10_000, 0.0, []
+        clock = types.SimpleNamespace(monotonic=lambda: self.now, sleep=self.sleep)
+        monkeypatch.setattr(writeback, "time", clock)
+        monkeypatch.setattr(writeback.files, "free_bytes", lambda _: self.free)
+        monkeypatch.setattr(os, "killpg", lambda _, how: self.events.append(how))
+        self.throttle = writeback.Throttle(folder, 100)
+
+    def sleep(self, seconds):
+        self.events.append(round(seconds, 3))
+        self.now += seconds
+        self.free -= 1000  # by another program
+
+    def write(self, size, seconds):
+        self.free, self.now, self.events = self.free - size, self.now + seconds, []
+        self.throttle.check(7)
+        return self.events
+
+
+def test_throttle_suspends_only_a_group_that_is_ahead(tmp_path, monkeypatch):
+    disk = Disk(monkeypatch, tmp_path)
+    assert disk.write(9, 0.1) == disk.write(-5000, 0.1) == disk.write(0, 60) == []
+    # Neither the idle minute nor the deleted file is credit for a burst.
+    assert disk.write(40, 0.1) == [signal.SIGSTOP, 0.3, signal.SIGCONT]
+    assert disk.write(0, 0.1) == []
+    assert disk.write(6400, 0.1) == [signal.SIGSTOP, 0.5, signal.SIGCONT]
+    assert disk.write(0, 0.1) == []
+
+
+def test_interrupted_throttle_resumes_the_group(tmp_path, monkeypatch):
+    disk = Disk(monkeypatch, tmp_path)
+    writeback.time.sleep = lambda _: sys.exit()
+    with pytest.raises(SystemExit):
+        disk.write(40, 0.1)
+    assert disk.events == [signal.SIGSTOP, signal.SIGCONT]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gzip
 import hashlib
+import itertools
 import struct
 
 import pytest
@@ -40,6 +41,15 @@ def test_copy_keeps_rows_and_appends_hash(snapshot, tmp_path):
     assert rows(tmp_path / "live.db") == rows(snapshot) and any(rows(snapshot))
     again, _ = bbolt_writer.copy_rows(tmp_path / "live.db", tmp_path / "again.db")
     assert again == size
+
+
+def test_copy_reports_its_bytes_after_each_row(snapshot, tmp_path):
+    copied = []
+    bbolt_writer.copy_rows(snapshot, tmp_path / "live.db", copied.append)
+    with bbolt.File(snapshot) as file:
+        buckets = (file.items(file.bucket(name)) for name in sorted(file.bucket_names()))
+        sizes = [len(value) for items in buckets for _, value in items]
+    assert copied == list(itertools.accumulate(sizes))
 
 
 def test_unknown_bucket_is_rejected(snapshot, tmp_path):
