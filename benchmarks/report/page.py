@@ -57,10 +57,9 @@ watchers. A fifth of the requests are writes. Large is 500,000 keys, 200 writes 
 watchers. The client knows all members, and does not retry. Each row is a single run. A bold
 figure misses its goal.
 
-The medium backup misses its goal. The raft leader stalled for a second while it verified the
-backup, so the others elected a new one. The likely cause is the verification's copy of the
-snapshot, which has no rate limit. The last three rows of that table are approximate, because other
-work ran on the host.
+Adding and removing a unit miss their goals at the medium size. The load takes two thirds of the
+host's two cores, and a fourth member and the hooks of four machines take the rest, so requests
+queue for the CPU. These two rows vary widely between runs.
 
 Leave 30% of the CPU time free, because two members carry the load while the third is away.
 Otherwise `defrag` can fail requests and lose leases. Short leases also need a fast disk, because
