@@ -25,7 +25,8 @@ def assert_encrypted(cluster: Cluster, folder: str, where: str = STORE, newer: s
     script = f'for file in $({files}); do echo "$file $(head -c 6 $file | base64)"; done'
     starts = dict(line.split(" ") for line in cluster.shell(where, script).splitlines())
     assert starts
-    assert not [name for name, start in starts.items() if b64decode(start) not in (b"RCLONE", b"")]
+    clear = [name for name, start in starts.items() if b64decode(start) not in (b"RCLONE", b"")]
+    assert not clear, f"These files are in clear text: {clear}"
 
 
 def list_segments(cluster: Cluster, folder: str) -> set[str]:
