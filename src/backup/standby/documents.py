@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from backup.catalog import manifest
+from backup.catalog import listing, manifest
 from backup.remote import error_map
 from backup.remote.error_map import RemoteError
 from cluster.model.role_record import Order, RoleRecord
@@ -55,7 +55,8 @@ class Documents:
     """
 
     def __init__(self, remote: rclone.Remote, folder: str, keys: Keys) -> None:
-        self._remote = remote.child(folder).child(FOLDER)
+        self._folder = remote.child(folder)
+        self._remote = self._folder.child(FOLDER)
         self._keys = keys
 
     def read_notice(self) -> Notice | None:
@@ -63,7 +64,9 @@ class Documents:
         return self._read("primary", _NOTICE)
 
     def write_notice(self, notice: Notice) -> None:
-        """Replace the primary's notice."""
+        """Replace the primary's notice, unless that fails `check_own_passphrase`."""
+        if (stored := self._remote.find(_NOTICE_FILE)) and not stored.is_readable:
+            check_own_passphrase(self._folder)
         self._write(self._remote, "primary", _NOTICE.to_object(notice))
 
     def read_promotion(self) -> Order | None:
@@ -90,6 +93,19 @@ class Documents:
         # Every reader has the first key, however old its export is.
         signed = self._keys.first.sign(kind, {"format": manifest.FORMAT, **values}, time.time())
         folder.put_bytes(f"{kind}.json", manifest.dump_document(signed).encode())
+
+
+def check_own_passphrase(folder: rclone.Remote) -> None:
+    """Check that this unit may replace a document that it cannot decrypt, in a primary's folder.
+
+    Usually the operator has dropped that document's passphrase. But a former Juju leader that was
+    down while the passphrase changed still has the earlier one, or none, until it runs a hook.
+    Such a unit cannot decrypt the newest backup either.
+
+    Raises:
+        RemoteError: of kind PASSPHRASE in the second case.
+    """
+    folder.child(listing.SNAPSHOTS).list()
 
 
 def readable_by_primary(folder: rclone.Remote) -> rclone.Remote:

@@ -106,7 +106,8 @@ def upload(folder: rclone.Remote, update: Update) -> None:
     except RemoteError as error:
         if error.kind is not error_map.Kind.PASSPHRASE:
             raise
-        stored = None  # The operator has dropped its passphrase.
+        documents.check_own_passphrase(folder)
+        stored = None
     if supersedes(update, stored):
         folder.put_bytes(_OBJECT, update.to_bytes())
     elif stored and stored.sequence == update.sequence:

@@ -20,7 +20,7 @@ from etcd.server import temporary
 from hook.standby import export as exports
 from hook.standby import publishing
 from keeper.standby import tasks
-from keeper.standby.primary import UpdatePublisher
+from keeper.standby.primary import PrimaryLink, UpdatePublisher
 from support import keeper_config, standby_app, state_files
 from support.any_record import replace
 from tls.ca import CA, Usage
@@ -164,7 +164,7 @@ def test_promoted_member_accepts_the_same_clients_as_the_primary(sites, tmp_path
 
 
 @pytest.mark.parametrize("previous", ["the first passphrase", ""], ids=["kept", "dropped"])
-def test_new_passphrase_alone_reads_the_update(sites, previous):
+def test_new_passphrase_alone_reads_the_documents(sites, previous):
     def use(passphrase: str, earlier: str = ""):
         remote = parts.with_passphrase(sites.site.remote, passphrase, earlier)
         keeper_config.write_secrets(sites.site.folder, remote=remote.settings)
@@ -172,8 +172,35 @@ def test_new_passphrase_alone_reads_the_update(sites, previous):
 
     sites.site.remote = use("the first passphrase")
     sites.publish()
-    use("the second passphrase", previous)
-    sites.publisher.publish(sites.inputs)
-    folder = use("the second passphrase").child(archive_site.FOLDER)
-    current = sites.primary.current()
-    assert updates.download(folder, current.keys).sequence == current.sequence
+    sites.site.remote = use("the second passphrase", previous)
+    sites.publish()
+    remote, current = use("the second passphrase"), sites.primary.current()
+    update = updates.download(remote.child(current.folder), current.keys)
+    notice = Documents(remote, current.folder, current.keys).read_notice()
+    assert update.sequence == notice.sequence == current.sequence
+
+
+@pytest.mark.parametrize("earlier", ["", "the first passphrase"], ids=["clear", "changed"])
+def test_former_leader_writes_nothing_without_the_new_passphrase(sites, earlier):
+    """Its machine was down when the passphrase was set, and its keeper starts before any hook."""
+    site = sites.site
+    config = replace(site.config, export_fingerprint="exported", is_leader=True)
+
+    def read_documents():
+        found = (site.folder / "disk").rglob("standby/**/*")
+        return {path: path.read_bytes() for path in found if path.is_file()}
+
+    def start_keeper(remote):
+        keeper_config.write_secrets(site.folder, remote=remote.settings)
+        PrimaryLink(list, site.folder / "keeper.json", list).check(keeper_config.inputs(config))
+        UpdatePublisher().publish(sites.inputs)
+        return read_documents()
+
+    outdated = parts.with_passphrase(site.remote, earlier) if earlier else site.remote
+    site.remote = parts.with_passphrase(site.remote, "the second passphrase", earlier)
+    keeper_config.write_secrets(site.folder, remote=site.remote.settings)
+    sites.publish()
+    site.back_up()
+    before = read_documents()
+    assert len(before) == 2 and start_keeper(outdated) == before
+    assert start_keeper(site.remote) != before
