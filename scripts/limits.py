@@ -205,6 +205,11 @@ def backups() -> Rows:
             f"Read and uploaded at {size(schedule.URGENT_RATE)}/s, or as above if that is faster",
         ),
         (
+            "Disk writes of the keeper, to compress or verify a snapshot",
+            f"About {size(rates.write)}/s, or faster as above. Actions such as `verify-backup` "
+            "have no limit.",
+        ),
+        (
             "The keeper's check of the archive",
             f"Up to 1,000 segments are listed every {duration(journal.CHECK_INTERVAL)}. A larger "
             f"archive is probed every {duration(journal.PROBE_INTERVAL)}, and listed less often: "
