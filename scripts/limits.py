@@ -206,8 +206,8 @@ def backups() -> Rows:
         ),
         (
             "Disk writes of the keeper, to compress or verify a snapshot",
-            f"About {size(rates.write)}/s, or faster as above. Actions such as `verify-backup` "
-            "have no limit.",
+            f"About {size(rates.write)}/s, or faster for a large database with a short interval. "
+            "Actions such as `verify-backup` have no limit.",
         ),
         (
             "The keeper's check of the archive",

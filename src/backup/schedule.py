@@ -32,7 +32,7 @@ _JITTER = 0.1  # share of the interval by which a backup may start early; it nev
 # in bursts and put load on two machines.
 _READ_RATE = 16 << 20
 _TRANSFER_RATE = 4 << 20
-# The limit for copies of the snapshot on etcd's disk, which is well below a slow disk's speed.
+# The rate limit for writing copies of a snapshot to etcd's disk. It leaves time for etcd's syncs.
 _WRITE_RATE = 32 << 20
 URGENT_RATE = 64 << 20
 """All limits for a backup without which new writes cannot be restored."""

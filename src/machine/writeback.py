@@ -18,7 +18,9 @@ if TYPE_CHECKING:
 THROTTLE_INTERVAL = 0.01
 """Seconds between calls of `Throttle.check`. A program can write about 10 MB in that time."""
 _INTERVAL = 0.1  # seconds between flushes
-_MAX_PAUSE = 0.5  # seconds; etcd reserves 64 MB for a log file at once, and writes none of it
+# The longest pause, in seconds. A temporary etcd reserves 64 MB for each log file without writing
+# it, which would otherwise cause a long pause.
+_MAX_PAUSE = 0.5
 
 
 def flush(directory: pathlib.Path | str) -> None:
@@ -57,8 +59,9 @@ class Throttle:
     stops etcd's syncs for long enough to cause an election. A limit through systemd would need the
     I/O controller, which containers lack, so the processes are suspended instead.
 
-    The measure is the free space, because the files may be hidden from this process. Other
-    programs' writes therefore count too, but only while the group runs, so it always advances.
+    Writes are measured as the fall in free space, because this process may not be allowed to see
+    the files. So other programs' writes count too. Those during a pause are ignored, so that they
+    cannot keep the group suspended.
     """
 
     def __init__(self, directory: pathlib.Path, rate: float) -> None:
@@ -68,7 +71,7 @@ class Throttle:
         self._since = time.monotonic()
 
     def check(self, group: int) -> None:
-        """Suspend a process group until its writes since the last call are within the limit."""
+        """Pause a process group if it has written faster than the limit since the last call."""
         free = files.free_bytes(self._directory)
         ahead = (self._free - free) / self._rate - (time.monotonic() - self._since)
         if ahead > 0:

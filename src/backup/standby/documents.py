@@ -64,7 +64,7 @@ class Documents:
         return self._read("primary", _NOTICE)
 
     def write_notice(self, notice: Notice) -> None:
-        """Replace the primary's notice, unless that fails `check_own_passphrase`."""
+        """Replace the primary's notice. See `check_own_passphrase` for when that is refused."""
         if (stored := self._remote.find(_NOTICE_FILE)) and not stored.is_readable:
             check_own_passphrase(self._folder)
         self._write(self._remote, "primary", _NOTICE.to_object(notice))
@@ -103,9 +103,9 @@ def check_own_passphrase(folder: rclone.Remote) -> None:
     Such a unit cannot decrypt the newest backup either.
 
     Raises:
-        RemoteError: of kind PASSPHRASE in the second case.
+        RemoteError: of kind PASSPHRASE if this unit's passphrase is out of date.
     """
-    folder.child(listing.SNAPSHOTS).list()
+    folder.child(listing.SNAPSHOTS).list()  # This raises if the newest object cannot be decrypted.
 
 
 def readable_by_primary(folder: rclone.Remote) -> rclone.Remote:
