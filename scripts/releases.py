@@ -52,6 +52,12 @@ MODULES = {
 }
 _PIN_FILES = ("go.mod", "go.sum", "toolchain.sum")
 GO_FLAGS = ("-mod=readonly", "-trimpath", "-buildvcs=false", "-gcflags=all=-dwarf=false")
+HTTP2_TAG = "http2legacy"
+"""Keeps the HTTP/2 server of `golang.org/x/net`, which etcd's own releases are tested with.
+
+Without this build tag, Go 1.27 substitutes the server of `net/http`. That one allows etcd 3.5 and
+3.6 only 250 streams on a connection, so their JSON gateway hangs once 250 watches are open.
+"""
 _PROGRESS_INTERVAL = 20  # seconds
 _PACKED = "packed"  # the folder, within a build, of the files that go into the charm
 _NOTICE = re.compile(r"licen[cs]e|copying|notice|patents", re.IGNORECASE)
@@ -147,7 +153,7 @@ def ensure(minor: str, architecture: str, cache: pathlib.Path) -> pathlib.Path:
 def _build_flags(minor: str) -> list[str]:
     # A module does not record its commit, so `etcd --version` prints the module as its Git SHA.
     stamp = f"go.etcd.io/etcd/api/v3/version.GitSHA={source(minor)}"
-    return [*GO_FLAGS, f"-ldflags=-s -w -X '{stamp}'"]
+    return [*GO_FLAGS, f"-tags={HTTP2_TAG}", f"-ldflags=-s -w -X '{stamp}'"]
 
 
 def _build(minor: str, architecture: str, cache: pathlib.Path, output: pathlib.Path) -> None:
