@@ -334,6 +334,28 @@ def test_juju_reboot_reboots_after_the_hook(
     prober.set_unit_plan(UNIT)
 
 
+@pytest.mark.minijuju
+def test_ignored_reboot_only_restarts_the_agent(prober: probers.Prober) -> None:
+    machine = prober.machine(UNIT)
+    show = f"systemctl show --value -p InvocationID jujud-machine-{machine} systemd-journald"
+    agent, journal = prober.shell(UNIT, show).split()
+    prober.juju.cli("chaos", "ignore-reboots", machine)
+    prober.set_unit_plan(UNIT, config_changed=[["juju-reboot"]])
+    mark = prober.mark()
+    prober.juju.config(APP, {"text": "ignored reboot"})
+    prober.until(lambda: agent not in prober.shell(UNIT, show), "the agent restarts")
+    prober.settle()
+    assert prober.event_names(UNIT, after=mark) == ["config-changed"]
+    assert journal in prober.shell(UNIT, show)
+
+    prober.juju.cli("chaos", "allow-reboots", machine)
+    prober.juju.config(APP, {"text": "allowed reboot"})
+    prober.expect(UNIT, "start", mark, timeout=probers.BOOT_TIMEOUT)
+    prober.settle()
+    assert journal not in prober.shell(UNIT, show)
+    prober.set_unit_plan(UNIT)
+
+
 def test_force_units_refreshes_unit_in_error(prober: probers.Prober, probe: pathlib.Path) -> None:
     prober.set_unit_plan(UNIT, config_changed=[{"exit": 1}])
     prober.juju.config(APP, {"text": "stuck"})

@@ -378,7 +378,12 @@ class Agent(threading.Thread):
             return
         with self.store.transaction(quiet=True):
             self.set_agent_status("rebooting")
-        self.host.reboot()
+            ignored = self.state.machines[self.unit.machine].ignores_reboots
+        if ignored:
+            self.services.log("WARNING", "minijuju", "juju-reboot only restarts the agent")
+            self.host.restart_jujud()
+        else:
+            self.host.reboot()
         raise protocols.AgentStopped(self.unit_name)
 
     def _run_queued_command(self) -> None:

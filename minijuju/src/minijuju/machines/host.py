@@ -86,7 +86,7 @@ class Host:
         self._wake_read, self._wake_write = os.pipe()
         os.set_blocking(self._wake_read, False)
         self._stopping = False
-        self._rebooting = False
+        self._restarting = False
         self._paused = False
         self._up = False
         self._jujud_connected = self._jujud_connects = self._jujud_connects_seen = 0
@@ -207,7 +207,7 @@ class Host:
         if self._up:
             self._check_jujud()
             self.available = (
-                state == "running" and not self._rebooting and self._jujud_connected > 0
+                state == "running" and not self._restarting and self._jujud_connected > 0
             )
             if self.available:
                 self._prepare_storage()
@@ -246,7 +246,7 @@ class Host:
     def _on_booted(self) -> None:
         machine = self.machine
         self._boot = machine.boot_id
-        self._rebooting = False
+        self._restarting = False
         juju_files.install(self.machine.root, self.id, self.state.behaviour.version)
         self._jujud_connects_seen = self._jujud_connects
         self._tools = toolserver.ToolServer(machine.run_dir, self)
@@ -445,15 +445,32 @@ class Host:
 
     def reboot(self) -> None:
         """Start a reboot. The machine's thread notices it, and restarts the agents."""
-        self._rebooting, self.available = True, False
-        threading.Thread(target=self._reboot, daemon=True).start()
+        self._restart_in_background(self.machine.reboot)
 
-    def _reboot(self) -> None:
-        try:
-            self.machine.reboot()
-        finally:
-            self._rebooting = False
-            self.wake()
+    def restart_jujud(self) -> None:
+        """Start a restart of the `jujud` service, and so of the agents, without a reboot."""
+        self._restart_in_background(self._restart_jujud)
+
+    def _restart_in_background(self, restart: Callable[[], None]) -> None:
+        """Call `restart` in a new thread. No agent starts an operation until it has returned."""
+
+        def run() -> None:
+            try:
+                restart()
+            finally:
+                self._restarting = False
+                self.wake()
+
+        self._restarting, self.available = True, False
+        threading.Thread(target=run, daemon=True).start()
+
+    def _restart_jujud(self) -> None:
+        connects = self._jujud_connects
+        with self.lock:  # Like Juju, let a running hook finish.
+            self.machine.run(["systemctl", "restart", juju_files.service_name(self.id)])
+        deadline = time.monotonic() + READY_SECONDS
+        while self._up and self._jujud_connects == connects and time.monotonic() < deadline:
+            time.sleep(0.02)
 
     def log(self, unit: str, level: str, module: str, message: str) -> None:
         """Write a line to the model's log and to the unit's log file."""

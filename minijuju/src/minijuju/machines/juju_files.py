@@ -25,6 +25,11 @@ WantedBy=multi-user.target
 """
 
 
+def service_name(machine: str) -> str:
+    """Return the name of the `jujud` service of the machine with this ID."""
+    return f"jujud-machine-{machine}.service"
+
+
 def install(root: pathlib.Path, machine: str, version: str) -> None:
     """Install the hook tool client, and the `jujud` service that the agents depend on.
 
@@ -52,7 +57,7 @@ def install(root: pathlib.Path, machine: str, version: str) -> None:
         link = root / "usr/bin" / name
         if not link.is_symlink():
             link.symlink_to(CLIENT_INSIDE)
-    name = f"jujud-machine-{machine}.service"
+    name = service_name(machine)
     service = root / "etc/systemd/system" / name
     text = SERVICE.format(machine=machine)
     if not service.exists() or service.read_text() != text:

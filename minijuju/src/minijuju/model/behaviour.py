@@ -312,6 +312,12 @@ LIMITATIONS = (
         "test_dropped_relation_stays_listed",
     ),
     Limitation(
+        "4.0.0 to 4.0.11 accept `juju-reboot`, and only restart the machine's agent (a defect, "
+        "juju/juju#22639; read in the source, not run)",
+        "only after `minijuju chaos ignore-reboots MACHINE`",
+        "test_ignored_reboot_only_restarts_the_agent",
+    ),
+    Limitation(
         "`retry-provisioning`, `set-constraints`",
         "an error",
         "test_unsupported_command_rejected",

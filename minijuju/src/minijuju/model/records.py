@@ -172,7 +172,6 @@ class AgentState:
     leader_settings_version: int | None = None
     """The version that `leader-settings-changed` last announced. An agent restart resets it."""
     status_set: bool = False
-    reboot_wanted: bool = False
     config_hash: str = ""
     trust_hash: str = ""
     address_hash: str = ""
@@ -243,6 +242,8 @@ class MachineRecord:
     zone: str = ""
     """The availability zone, or "" if none was requested."""
     constraints: dict[str, str] = dataclasses.field(default_factory=dict)
+    ignores_reboots: bool = False
+    """Whether `juju-reboot` only restarts the machine's agent. This is an injected fault."""
 
 
 @dataclasses.dataclass

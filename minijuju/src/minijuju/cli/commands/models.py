@@ -29,6 +29,11 @@ OWN_FILES = (
 """Glob patterns for the files that a controller creates in its home directory."""
 DOWN_SECONDS = 120.0
 """How long `down` waits for the daemon to exit."""
+MACHINE_FAULTS = (
+    *("kill", "start", "pause", "resume", "cut", "mute", "heal", "fill-disk", "free-disk"),
+    *("slow-disk", "reboot", "readdress", "ignore-reboots", "allow-reboots"),
+)
+"""The actions of `chaos` that take machines."""
 
 
 def require_host() -> None:
@@ -369,6 +374,7 @@ def chaos(ctx: context.Context) -> int:
     fill-disk [--leave-mib N]  Fill the disk. free-disk undoes this.
     slow-disk --iops N         Limit reads and writes per second. 0 removes the limit.
     readdress                  Give the machine a new IP address.
+    ignore-reboots             Make `juju-reboot` restart only the agent, until allow-reboots.
 
     `chaos drop-relation ID...` deletes relations without `relation-broken`. The units still list
     them. With --departed, the units run `relation-departed` after the deletion.
@@ -380,13 +386,9 @@ def chaos(ctx: context.Context) -> int:
         return 0
     if (action == "mute") != bool(ctx.flags.csv("to")):
         raise argv.UsageError("--to MACHINES is required by chaos mute and invalid otherwise")
-    if action not in (
-        *("kill", "start", "pause", "resume", "cut", "mute", "heal"),
-        *("fill-disk", "free-disk", "slow-disk", "reboot", "readdress"),
-    ):
+    if action not in MACHINE_FAULTS:
         raise argv.UsageError(
-            f'unknown chaos action "{action}": use kill, start, pause, resume, cut, mute, heal, '
-            "fill-disk, free-disk, slow-disk, reboot, readdress or drop-relation"
+            f'unknown chaos action "{action}": use {", ".join(MACHINE_FAULTS)} or drop-relation'
         )
 
     def inject(machine: str) -> str:

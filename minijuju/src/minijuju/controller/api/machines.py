@@ -242,8 +242,7 @@ class MachineApi(ApiBase):
     ) -> str:
         """Inject a fault into a machine, or undo one. Juju has no such command.
 
-        `machine` is an ID, a unit or a hostname. `action` is kill, start, pause, resume, cut,
-        mute, heal, fill-disk, free-disk, slow-disk, reboot or readdress.
+        `machine` is an ID, a unit or a hostname. The `chaos` command describes each `action`.
 
         Returns:
             A warning if this host could inject only a part of the fault, otherwise "".
@@ -265,6 +264,9 @@ class MachineApi(ApiBase):
             container.fill_disk(leave_mib * 2**20)
         elif action == "free-disk":
             container.free_disk()
+        elif action in ("ignore-reboots", "allow-reboots"):
+            with self.store.transaction(quiet=True):
+                state.machines[supervisor.id].ignores_reboots = action == "ignore-reboots"
         elif action == "readdress":
             self._readdress(state, supervisor)
         elif action in ("kill", "start", "pause", "resume", "reboot"):
