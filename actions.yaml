@@ -300,15 +300,16 @@ endpoints:
   description: Show the addresses to give to clients.
   x-help: |
     Return the addresses for clients in the key endpoints: the load balancer or client-address if
-    there is one, or else the voting members. The action works without quorum.
+    there is one, or else the voting members. With the option http-port, the key http-endpoints has
+    the members' addresses for the JSON gateway. The action works without quorum.
   params:
     format:
       type: string
       default: text
       x-allow-empty: true
       description: |
-        text (URLs separated by commas), json, shell (a variable for etcdctl), srv (DNS records), or
-        kube-apiserver (its command-line flags).
+        text (URLs separated by commas), http (the same for the JSON gateway), json, shell (a
+        variable for etcdctl), srv (DNS records), or kube-apiserver (its command-line flags).
     domain:
       type: string
       default: ""

@@ -3,8 +3,19 @@ options:
     type: int
     default: 2379
     description: |
-      TCP port for clients, 1 to 65535. It must differ from peer-port and metrics-port. etcd runs
-      unprivileged, so most machines deny it ports below 1024.
+      TCP port for clients, 1 to 65535. It must differ from the other ports. etcd runs unprivileged,
+      so most machines deny it ports below 1024.
+  http-port:
+    type: int
+    default: 0
+    description: |
+      TCP port for etcd's JSON gateway and HTTP pages, 1 to 65535, or 0 to serve them on port. When
+      set, port speaks only gRPC, which takes much less CPU time. TLS and authentication are the
+      same on both. Patroni, APISIX, etcd3gw, curl, kubeadm's preflight check and any probe of
+      /health, /version or /metrics must move to this port. etcdctl, the Kubernetes API server and
+      other gRPC clients stay. Relations and the stable address keep port. A change restarts the
+      members one at a time. Before etcd 3.5.32 and 3.6.13, both ports serve everything, because a
+      port for gRPC alone would accept revoked certificates.
   peer-port:
     type: int
     default: 2380
@@ -101,11 +112,12 @@ options:
       lets the Kubernetes API server serve reads from its cache.
   lease-checkpoints:
     type: boolean
-    default: false
     description: |
       Whether etcd records the remaining time of leases every 5 minutes. Otherwise each change of
       raft leader renews all leases, so long ones may never expire. Leases of up to 5 minutes are
-      not affected. A change restarts the members one at a time.
+      not affected. A change restarts the members one at a time. If unset, the cluster keeps what
+      it was created with. That is true for a new cluster, the export's value after a recovery, and
+      false after a takeover or if a charm before 2.2 created it.
   log-level:
     type: string
     default: info

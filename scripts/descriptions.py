@@ -39,6 +39,10 @@ STATE_FILES = {
         "The endpoints and the state of the cluster, for `etcd-admin`.",
         "`etcd-admin` fails. The next full reconcile writes it again.",
     ),
+    "/etc/etcd/http-urls.json": (
+        "With `http-port`, the URL of that port for each member's client URL.",
+        "Other members' metrics and versions cannot be read until the next full reconcile.",
+    ),
     "/etc/etcd/keeper.json": (
         "The keeper's inputs: its configuration, the mode, the options of maintenance, the "
         "scrapers' certificates, and the current and former members.",

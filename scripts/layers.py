@@ -26,7 +26,7 @@ LAYERS = {
     " > local, pitr, keeper_files, keeper_status, archiver_status > snapshot_files"
     " > catalog > remote, schedule",
     "etcd": "admin, release, usage > faults, offline > server > changelog, datadir"
-    " > client, storage > proto, protowire",
+    " > client, storage > listening, proto, protowire",
     "cluster": "loop > plan, access > pause, status > modes, takeover > rules > upgrade > ca"
     " > analysis, maintenance > model, leadership",
 }

@@ -9,7 +9,7 @@ OPTIONS = {
         " archive-interval archive-retention backup-bandwidth backup-compact s3-encryption"
         " s3-kms-key-id local-snapshot-interval"
     ),
-    "Set addresses": "port peer-port metrics-port client-address certificate-extra-sans",
+    "Set addresses": "port http-port peer-port metrics-port client-address certificate-extra-sans",
     "Secure access": (
         "shared-prefixes trust-client-authority authority-overlap certificate-key-type"
         " tls-min-version"

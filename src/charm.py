@@ -25,7 +25,7 @@ from etcd.server import service
 from hook import advisories, failures, unit_status
 from hook.backups.manager import Backups
 from hook.certificates import operator_clients
-from hook.context import config_rollout, inheritance, stamp_copy
+from hook.context import config_rollout, creation_options, inheritance, stamp_copy
 from hook.context.local_state import LocalState
 from hook.context.unit import HookState, Node
 from hook.lifecycle import admin_command, install, machine_owner
@@ -262,10 +262,10 @@ class EtcdCharm(ops.CharmBase):
         with failures.explaining_disk_errors():
             node = self.build_node(event)
             self.reconcile(node)
-        # Open both the configured port and the port in use: etcd keeps listening on the old one
+        # Open both the configured ports and the ports in use: etcd keeps listening on the old ones
         # until its rolling restart. Do this on every reconcile, because Juju sends no event for
         # that restart, or when an error that stopped an earlier hook has cleared.
-        ports = {node.settings.port, node.port}
+        ports = {node.settings.port, node.port, node.settings.http_port, node.http_port} - {0}
         if node.settings.metrics_port and operator_clients.scraper_certificates(node):
             ports.add(node.settings.metrics_port)
         self.unit.set_ports(*ports)
@@ -319,10 +319,11 @@ class EtcdCharm(ops.CharmBase):
         if not attached:
             local.await_disk(service.DATA_ROOT)
         root, storage = data_root.locate_data(service.DATA_ROOT, mounted)
+        given = {**creation_options.read(self.peers), **self.config}
         if inherited := inheritance.read(self.peers.state()):
             related = self.s3.related
-            inherited = inheritance.select_applicable(inherited, self.config, has_relation=related)
-        options = {**self.config, **inherited}
+            inherited = inheritance.select_applicable(inherited, given, has_relation=related)
+        options = {**creation_options.choose_defaults(self.peers, given), **given, **inherited}
         settings = config_rollout.read_settings(options, self.peers, self.app.name)
         node = Node(
             unit=self.unit.name,

@@ -18,7 +18,7 @@ from cluster.model import generation
 from cluster.model.advisory import Advisory, Topic
 from cluster.model.mode import Stage
 from etcd.faults import crashes
-from etcd.server import host
+from etcd.server import host, service
 from hook.backups import remotes
 from hook.certificates import cutoffs
 from hook.context import inheritance, option_advice
@@ -98,7 +98,7 @@ def check_unit(node: Node, related: Collection[str]) -> Iterator[Advisory]:
     record = node.peers.generation()
     began_empty = record is not None and record.source is generation.Source.NEW
     deployment = option_advice.Deployment(
-        node.application, related, node.peers.planned(), began_empty
+        node.application, related, node.peers.planned(), began_empty, not service.joins_ports()
     )
     yield from option_advice.list_advisories(node.settings, node.options, deployment)
     yield cutoffs.advise(node)

@@ -58,7 +58,7 @@ from hook.certificates import (
 )
 from hook.certificates import manager as certificate_manager
 from hook.certificates.manager import CertificateStatus, Keyring
-from hook.context import config_rollout
+from hook.context import config_rollout, creation_options
 from hook.context import unit as unit_context
 from hook.context.configurator import EtcdConfigurator
 from hook.lifecycle import admin_command, installed_releases
@@ -187,6 +187,7 @@ def configure_etcd(
     node = unit_context.with_readiness(node, ready=ready, reuse_addresses=certs.unchanged)
     options_only = node.event is None or not certs.status.ready or node.is_routine
     config_rollout.apply_options(node, options_only=options_only)
+    creation_options.record(node.peers, node.settings.raw)
     if node.is_periodic:
         config_rollout.retry_rejected(node)
     try:

@@ -58,12 +58,18 @@ def restart_service(name: str) -> None:
     systemctl("restart", "--no-block", name)
 
 
+def _find_cgroup(name: str) -> pathlib.Path:
+    """Return a service's control group, which is in the root slice or else in `SLICE`."""
+    top = SLICE.parent / name
+    return top if top.is_dir() else SLICE / name
+
+
 def service_has_cgroup(name: str) -> bool:
     """Return whether a systemd unit has a control group, which suggests that it is running.
 
     This check is 20 times faster than asking systemd.
     """
-    return (SLICE / name).is_dir()
+    return _find_cgroup(name).is_dir()
 
 
 def service_active(name: str) -> bool:
@@ -76,7 +82,7 @@ def service_active(name: str) -> bool:
 def service_pids(name: str) -> list[int]:
     """Return the process IDs of a service; [] if it is not running or systemd cannot be asked."""
     with contextlib.suppress(OSError):
-        return [int(pid) for pid in (SLICE / name / "cgroup.procs").read_text().split()]
+        return [int(pid) for pid in (_find_cgroup(name) / "cgroup.procs").read_text().split()]
     # The service is stopped, or this machine mounts its control groups elsewhere.
     with contextlib.suppress(errors.ToolError, ValueError):
         pid = int(
@@ -88,13 +94,14 @@ def service_pids(name: str) -> list[int]:
 
 def memory_limits(name: str) -> list[int]:
     """Return the limits, in bytes, of a service's control group and of those above it."""
-    found = (files.read_or_empty(g / "memory.max") for g in (SLICE / name, SLICE, SLICE.parent))
+    group = _find_cgroup(name)
+    found = (files.read_or_empty(g / "memory.max") for g in {group, group.parent, SLICE.parent})
     return [int(text) for text in found if text.strip().isdigit()]
 
 
 def anonymous_memory(name: str) -> int:
     """Return the bytes of a service's memory that no file backs, or 0 if they are unknown."""
-    lines = files.read_or_empty(SLICE / name / "memory.stat").splitlines()
+    lines = files.read_or_empty(_find_cgroup(name) / "memory.stat").splitlines()
     return next((int(line.split()[1]) for line in lines if line.startswith("anon ")), 0)
 
 

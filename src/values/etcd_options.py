@@ -124,7 +124,7 @@ class EtcdOptions(msgspec.Struct, frozen=True, kw_only=True):
             "TLS1.3": ("TLSv1.3", "1.3", "TLS13", "VersionTLS13"),
         },
     )
-    lease_checkpoints: bool = options.plain("lease-checkpoints", False)
+    lease_checkpoints: bool | None = options.plain("lease-checkpoints", None)
     extra: tuple[tuple[str, str], ...] = options.text(
         "extra-settings", "", extra_settings.from_text, _normalize_extra, max_length=lengths.LIST
     )
@@ -149,10 +149,16 @@ OPTIONS = options.declared(EtcdOptions)
 """Each option by the name of its field."""
 
 
+def has_etcd_default(option: options.Option, raw: Raw) -> bool:
+    """Return whether an option has its default. To etcd, an unset boolean is false."""
+    default = False if option.default is None else option.default
+    return raw.get(option.name, default) == default
+
+
 def fingerprinted(raw: Raw) -> dict[str, object]:
     """Return the options that count towards the fingerprint, in the order of the fields."""
     return {
         each.name: raw.get(each.name)
         for each in OPTIONS.values()
-        if each.name in _ALWAYS_WRITTEN or raw.get(each.name, each.default) != each.default
+        if each.name in _ALWAYS_WRITTEN or not has_etcd_default(each, raw)
     }

@@ -36,6 +36,7 @@ _OTHER_NAMES = {
     "enable-lease-checkpoint-persist": "lease-checkpoints",
     "LeaseCheckpoint": "lease-checkpoints",
     "LeaseCheckpointPersist": "lease-checkpoints",
+    "listen-client-http-urls": "http-port",
     "listen-metrics-urls": "metrics-port",
     "debug": "log-level",
 }

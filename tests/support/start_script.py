@@ -5,7 +5,7 @@ from __future__ import annotations
 import pathlib
 import subprocess
 
-from etcd.server import config as etcd_config
+from etcd import listening
 from etcd.server import hold, service
 from support import state_files
 
@@ -13,8 +13,8 @@ from support import state_files
 def redirect(monkeypatch, folder: pathlib.Path) -> None:
     """Move the files that the script uses in /run to a folder."""
     for module, names in (
-        (service, ("STARTED", "UNCHECKED_CONFIG")),
-        (etcd_config, ("LISTENING",)),
+        (service, ("STARTED", "UNCHECKED_CONFIG", "JOINED_CONFIG")),
+        (listening, ("RUNNING",)),
         (hold, ("CONFIG", "CRL_LINK")),
     ):
         for name in names:

@@ -297,6 +297,7 @@ class Unit(msgspec.Struct, frozen=True):
         alive: Juju lists the unit and is not removing it.
         peer_url: None until the unit is installed and has its certificates.
         client_url: published together with `peer_url`.
+        http_port: the port on the host of `client_url` that serves HTTP, or 0 if that URL does.
         member_id: ID of its running member, None if etcd is not running there.
         zone: its machine's availability zone, "" if it has none or has not published it.
         boot: the current boot of its machine.
@@ -306,6 +307,7 @@ class Unit(msgspec.Struct, frozen=True):
     alive: bool = True
     peer_url: str | None = None
     client_url: str | None = None
+    http_port: int = 0
     member_id: int | None = None
     zone: str = ""
     boot: Boot = Boot()

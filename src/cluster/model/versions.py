@@ -42,6 +42,11 @@ _RANGE_AND_DEFRAG_BUGS = (
     "defragmentation may damage a member's data"
 )
 _PREFIX_FIXES = ((3, 5, 37), (3, 6, 18), (3, 7, 5))  # the first releases without that read
+SPLIT_PORTS_FROM = ((3, 5, 32), (3, 6, 13))
+"""The first releases that apply the CRL on a port for gRPC alone (GHSA-3wh4-j44w-pg92).
+
+Revocations and the hold of a restore depend on the CRL. All later minor versions apply it.
+"""
 
 MINORS: Mapping[MinorVersion, Minor] = {
     # Before 3.4.38, defragmenting while a member catches up can corrupt that member's copy. 3.5

@@ -40,4 +40,7 @@ def show(host: Host, format: str, domain: str, members: bool) -> CommandResult: 
         )
     text = endpoint_formats.render(chosen, form, domain)
     # Juju does not wrap a result that ends in a newline, so it can be pasted.
-    return CommandResult(text, chosen.to_record(), {"endpoints": f"{text}\n"})
+    results = {"endpoints": f"{text}\n"}
+    if chosen.http:
+        results["http-endpoints"] = f"{endpoint_formats.render(chosen, 'http')}\n"
+    return CommandResult(text, chosen.to_record(), results)

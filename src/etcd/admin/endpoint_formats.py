@@ -15,6 +15,7 @@ from values.invalid import InvalidValueError, quote
 
 FORMATS: Mapping[str, Sequence[str]] = {
     "text": ("table", "plain"),
+    "http": (),
     "json": (),
     "shell": ("env", "sh"),
     "srv": ("dns",),
@@ -33,19 +34,31 @@ class Endpoints(msgspec.Struct, frozen=True):
         stable: the URLs of a single address for the whole cluster, such as a load balancer's.
             Empty if the cluster has no such address.
         members: the client URL of each voting member, by member name.
+        http: the members' URLs for the JSON gateway and HTTP pages. Empty without `http-port`.
     """
 
     stable: tuple[str, ...] = ()
     members: dict[str, str] = msgspec.field(default_factory=dict[str, str])
+    http: tuple[str, ...] = ()
 
     @property
     def urls(self) -> tuple[str, ...]:
         """The URLs that a client should use."""
         return self.stable or tuple(sorted(self.members.values()))
 
+    @property
+    def http_urls(self) -> tuple[str, ...]:
+        """The URLs that a client of the JSON gateway should use."""
+        return self.http or self.urls
+
     def to_record(self) -> dict[str, Any]:
         """Return the content of the JSON format."""
-        return {"endpoints": list(self.urls), "stable": bool(self.stable), "members": self.members}
+        found = {
+            "endpoints": list(self.urls),
+            "stable": bool(self.stable),
+            "members": self.members,
+        }
+        return found | ({"http": list(self.http)} if self.http else {})
 
 
 def parse_domain(text: str) -> str:
@@ -69,6 +82,8 @@ def render(endpoints: Endpoints, form: str, domain: str = "") -> str:
     """
     joined = ",".join(endpoints.urls)
     match form:
+        case "http":
+            return ",".join(endpoints.http_urls)
         case "json":
             return json.dumps(endpoints.to_record(), indent=2, sort_keys=True)
         case "shell":

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING
 
 import errors
 from cluster.model.view import Link
+from etcd import listening
 from etcd.client import https, metrics
 from machine import procfs
 from tls.pem_files import TLSFiles
@@ -56,7 +57,7 @@ def find_unverified(client: Client, members: Sequence[Member]) -> tuple[Link, ..
 
 
 def _read_metrics(client: Client, member: Member) -> str:
-    """Return "" if that fails. With `--listen-client-http-urls`, the client URL has no metrics."""
+    """Return "" if that fails. The HTTP port of an old member in a takeover is unknown."""
     with contextlib.suppress(errors.EtcdError):
         return client.metrics(member.client_urls[0], TIMEOUT)
     return ""
@@ -94,5 +95,5 @@ def connected_peers(endpoint: str, tls: TLSFiles, timeout: float = 2.0) -> froze
     Raises:
         OSError: the member does not respond within `timeout` seconds, or a TLS file is unusable.
     """
-    page = https.get(endpoint, "/metrics", tls, timeout)
+    page = https.get(listening.find_http_url(endpoint), "/metrics", tls, timeout)
     return frozenset(int(member_id, 16) for member_id in _ACTIVE.findall(f"\n{page}"))

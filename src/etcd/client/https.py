@@ -1,4 +1,4 @@
-"""Read the pages that etcd serves over plain HTTPS on its client port, such as `/metrics`."""
+"""Read the pages that etcd serves over plain HTTPS, such as `/metrics`."""
 
 from __future__ import annotations
 

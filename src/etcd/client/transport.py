@@ -8,7 +8,7 @@ from collections.abc import Callable, Generator, Sequence
 from typing import Any
 
 import errors
-from etcd import proto
+from etcd import listening, proto
 from etcd.client import error_map, grpc_channel, https
 from tls.pem_files import TLSFiles
 
@@ -143,8 +143,8 @@ class Transport:
         return time_left(began, timeout)
 
     def get_page(self, endpoint: str, path: str, timeout: float) -> str:
-        """Return a page that an endpoint serves over HTTPS, such as `/metrics`."""
-        endpoint = normalize_url(endpoint)
+        """Return a page that the member at an endpoint serves over HTTPS, such as `/metrics`."""
+        endpoint = listening.find_http_url(normalize_url(endpoint))
         try:
             return https.get(endpoint, path, self.tls, timeout)
         except OSError as error:

@@ -15,6 +15,7 @@ from msgspec import structs
 
 import errors
 from cluster.model import versions
+from etcd import listening
 from machine import files
 from tls import pem_files
 from values import extra_settings
@@ -31,7 +32,6 @@ CLOSED_TLS = "founder"
 TLS = pathlib.Path("/etc/etcd/tls")
 CRL = TLS / "revoked.crl"
 """The CRL. etcd reads it at every handshake, so it must exist once it is configured."""
-LISTENING = pathlib.Path("/run/etcd/listening")
 TEMPLATES = pathlib.Path(__file__).resolve().parents[2] / "templates"
 CIPHERS = tuple(
     f"TLS_ECDHE_{key}_WITH_AES_{cipher}"
@@ -86,6 +86,7 @@ class EtcdConfig(EtcdOptions, frozen=True):
         initial: whether a member without data bootstraps or joins.
         gateway: serve the JSON gateway.
         compare: run the initial corruption check against the peers before serving.
+        listen_http_urls: where to serve everything but gRPC, or () to use the client URLs.
         metrics_urls: additional HTTPS URLs that serve only metrics and health.
         revoked: the path of the CRL, or None for no CRL.
         extra_entries: `extra` for this version; see `known_settings.resolve`.
@@ -105,6 +106,7 @@ class EtcdConfig(EtcdOptions, frozen=True):
     initial_cluster: str = ""
     initial: InitialClusterState = InitialClusterState.EXISTING
     gateway: bool = True
+    listen_http_urls: tuple[str, ...] = ()
     metrics_urls: tuple[str, ...] = ()
     compare: bool = True
     revoked: pathlib.Path | None = None
@@ -114,6 +116,7 @@ class EtcdConfig(EtcdOptions, frozen=True):
         """Reject any URL that would serve plaintext."""
         for address in (
             *self.listen_client_urls,
+            *self.listen_http_urls,
             *self.advertise_client_urls,
             *self.listen_peer_urls,
             *self.advertise_peer_urls,
@@ -222,25 +225,10 @@ def closed_to_clients(config: EtcdConfig) -> EtcdConfig:
     return structs.replace(config, server_tls=config.peer_tls, gateway_tls=None, gateway=True)
 
 
-_LISTEN = re.compile(r'^listen-(client|peer)-urls: "([^"\n]{1,2000})"$', re.MULTILINE)
-_PLACE = re.compile(r"https://[0-9A-Za-z.:\[\]-]{1,260}:([0-9]{1,5})")
-
-
-def listening_urls() -> frozenset[str]:
-    """Return the URLs that the running etcd was started with. Empty if etcd is not running."""
-    return frozenset(url for urls in _places(LISTENING).values() for url in urls)
-
-
-def client_urls() -> tuple[str, ...]:
-    """Return the client listen URLs of the running etcd, or else those for its next start."""
-    return (_places(LISTENING) or _places(CONFIG)).get("client", ())
-
-
-def client_port() -> int | None:
-    """Return the port of `client_urls`, or None if etcd is not configured yet."""
-    urls = client_urls()
-    found = _PLACE.fullmatch(urls[-1]) if urls else None
-    return int(found[1]) if found else None
+def read_listeners() -> listening.Listeners:
+    """Return the listen URLs of the running etcd, or else those for its next start."""
+    running = listening.read_running()
+    return running if running.urls else listening.read(CONFIG)
 
 
 def quota() -> int:
@@ -263,19 +251,6 @@ def auto_compaction() -> tuple[str, str]:
     text = files.read_or_empty(CONFIG)
     found = dict(re.findall(r'^auto-compaction-(\w+): "(.+)"$', text, re.MULTILINE))
     return found.get("mode", "periodic"), found.get("retention", "0")
-
-
-def _places(path: pathlib.Path) -> dict[str, tuple[str, ...]]:
-    """Return the listen URLs in a configuration file, or {} if any URL is malformed.
-
-    The URLs are validated because the `etcd` user may have altered the file. The result is also
-    empty if the file cannot be read.
-    """
-    with contextlib.suppress(OSError, ValueError):
-        found = {kind: tuple(urls.split(",")) for kind, urls in _LISTEN.findall(files.read(path))}
-        if all(_PLACE.fullmatch(url) for urls in found.values() for url in urls):
-            return found
-    return {}
 
 
 @functools.cache

@@ -25,6 +25,7 @@ from collections.abc import Generator, Iterable, Sequence
 from msgspec import structs
 
 import errors
+from etcd import listening
 from etcd.server import config as etcd_config
 from etcd.server import exit_reason, service, temporary
 from etcd.server.config import InitialClusterState
@@ -41,6 +42,9 @@ _FIRST_UNPRIVILEGED_PORT = pathlib.Path("/proc/sys/net/ipv4/ip_unprivileged_port
 _NO_ADDRESS = "is not an address of this machine"
 _SYSTEMD = pathlib.Path("/run/systemd/system")
 _SKIPPED_DIRECTIVES = (
+    "CPUWeight",  # The test member must not compete with the member that serves.
+    "IOWeight",
+    "Slice",
     "Exec",
     "Restart",
     "RuntimeDirectory",
@@ -59,7 +63,8 @@ def find_problem(config: etcd_config.EtcdConfig, folder: pathlib.Path) -> str:
     Raises:
         errors.EtcdError: the check could not run, for a reason unrelated to the configuration.
     """
-    if problem := _bind_problem((*config.listen_client_urls, *config.listen_peer_urls)):
+    urls = (*config.listen_client_urls, *config.listen_http_urls, *config.listen_peer_urls)
+    if problem := _bind_problem(urls):
         return problem
     try:
         files.remove(folder)
@@ -84,7 +89,7 @@ def _bind_problem(urls: Iterable[str]) -> str:
 
     URLs that the running etcd already listens on are skipped.
     """
-    for url in sorted(set(urls) - etcd_config.listening_urls()):
+    for url in sorted(set(urls) - listening.read_running().urls):
         parts = urllib.parse.urlsplit(url)
         problem = bind_error(parts.hostname or "", parts.port or 0)
         if problem.endswith(_NO_ADDRESS):

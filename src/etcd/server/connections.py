@@ -1,4 +1,4 @@
-"""The connections to this unit's client port, and those that a restart must end."""
+"""The connections to this unit's ports for clients, and those that a restart must end."""
 
 from __future__ import annotations
 
@@ -41,9 +41,10 @@ SUSPECTS = StateFile(
 
 
 def list_open() -> set[ClientConnection]:
-    """Return the connections that etcd has accepted on its client port."""
-    port = etcd_config.client_port()
-    return {ClientConnection(*each) for each in procfs.accepted_sockets(port)} if port else set()
+    """Return the connections that etcd has accepted on its client port and its HTTP port."""
+    listeners = etcd_config.read_listeners()
+    ports = filter(None, (listeners.client_port, listeners.http_port))
+    return {ClientConnection(*each) for port in ports for each in procfs.accepted_sockets(port)}
 
 
 def has_overdue_suspect() -> bool:

@@ -1,8 +1,9 @@
 """Hide this unit's member from clients with a firewall rule, while it stays in raft.
 
-The rule refuses new TCP connections to the client port, as a stopped etcd would. So clients and
-load balancers move on to the next address at once. It leaves established connections alone,
-because a reset would fail the writes that are on their way. A restart ends those gracefully.
+The rule refuses new TCP connections to the client port and the HTTP port, as a stopped etcd would.
+So clients and load balancers move on to the next address at once. It leaves established
+connections alone, because a reset would fail the writes that are on their way. A restart ends
+those gracefully.
 
 The rule applies only until a time `TTL` seconds ahead. The keeper keeps renewing it, so the member
 returns even if the keeper dies. A set with a timeout is no alternative: one made by nft 1.1.2 or
@@ -178,7 +179,7 @@ def was_used() -> bool:
 
 
 def _client_urls() -> tuple[str, ...]:
-    if not (urls := etcd_config.client_urls()):
+    if not (urls := etcd_config.read_listeners().for_clients):
         raise errors.ToolError(f"{etcd_config.CONFIG} names no client URL")
     return urls
 

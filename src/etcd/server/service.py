@@ -14,7 +14,9 @@ from collections.abc import Callable
 
 import errors
 from cluster.maintenance import blocking
+from cluster.model import versions
 from cluster.model.view import Service
+from etcd import listening
 from etcd.datadir import inspection, stamp
 from etcd.datadir.root import DataRoot
 from etcd.server import config as etcd_config
@@ -31,6 +33,8 @@ CHECK_SCRIPT_NAME = "check-data.sh"  # next to `START_SCRIPT`
 STARTED = pathlib.Path("/run/etcd/started")
 UNCHECKED_CONFIG = STARTED.with_name("unchecked.conf.yaml")
 """Exists if the database was too large for etcd's check at this start. The keeper checks it."""
+JOINED_CONFIG = STARTED.with_name("joined-ports.conf.yaml")
+"""Exists if this etcd is too old for a port for gRPC alone; see `SPLIT_PORTS_FROM`."""
 INSTALLED = pathlib.Path("/usr/local/lib/etcd")  # a link to the active release; see `staging`
 UNIT_DIR = pathlib.Path(__file__).resolve().parents[4]
 """The Juju unit's directory. It disappears when the unit is removed, even by force."""
@@ -127,7 +131,10 @@ def render_start_script() -> str:
         closed=inspection.CLOSED_MARKER.path.name,
         watched=_watched_files(),
         started=STARTED,
+        listening=listening.RUNNING,
         unchecked=UNCHECKED_CONFIG,
+        joined=JOINED_CONFIG,
+        split_ports_from=versions.SPLIT_PORTS_FROM,
         small_database=blocking.SMALL_DATABASE,
     )
 
@@ -248,6 +255,11 @@ def needs_restart() -> bool:
         return False
     current = started == fingerprint()
     return not current or connections.has_overdue_suspect() or bool(libraries.outdated(pids()))
+
+
+def joins_ports() -> bool:
+    """Return whether the running etcd serves everything on both ports, despite `http-port`."""
+    return JOINED_CONFIG.exists()
 
 
 def pids() -> list[int]:

@@ -172,6 +172,7 @@ def on_loopback(config: etcd_config.EtcdConfig, folder: pathlib.Path) -> etcd_co
         advertise_client_urls=(client_url,),
         listen_peer_urls=(peer_url,),
         advertise_peer_urls=(peer_url,),
+        listen_http_urls=(),
         metrics_urls=(),
         compare=False,
     )

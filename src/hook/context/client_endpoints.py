@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 import errors
 from cluster.analysis import queries
 from cluster.model import generation
+from etcd import listening
 from etcd.admin.endpoint_formats import Endpoints
 from etcd.server import config as etcd_config
 
@@ -64,7 +65,24 @@ def _ask_members(node: Node) -> Sequence[Member] | None:
 def known_endpoints(node: Node, members: Sequence[Member] | None) -> Endpoints:
     """Return the stable address and the members, for the `endpoints` command."""
     urls = {generation.member_name(unit): url for unit, url in voter_urls(node, members).items()}
-    return Endpoints(stable_urls(node), urls)
+    moved = _list_http_urls(node)
+    http = sorted(moved.get(url, url) for url in urls.values()) if moved else ()
+    return Endpoints(stable_urls(node), urls, tuple(http))
+
+
+def record_http_urls(node: Node) -> None:
+    """Store where each member serves HTTP, for the charm's own requests; see `etcd.listening`."""
+    with contextlib.suppress(OSError):  # The disk is full. The next hook tries again.
+        listening.record_http_urls(_list_http_urls(node))
+
+
+def _list_http_urls(node: Node) -> dict[str, str]:
+    """Map the client URL of each unit that has an HTTP port to the URL of that port."""
+    return {
+        unit.client_url: f"{unit.client_url.rpartition(':')[0]}:{unit.http_port}"
+        for unit in node.peers.units()
+        if unit.client_url and unit.http_port
+    }
 
 
 def stable_urls(node: Node) -> tuple[str, ...]:

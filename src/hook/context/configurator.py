@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 import errors
 from cluster.model.view import Service
+from etcd import listening
 from etcd.datadir import inspection
 from etcd.release import install
 from etcd.server import config as etcd_config
@@ -98,6 +99,11 @@ class EtcdConfigurator:
             config, self._node.root, usual=self._node.settings.has_default_etcd_options
         )
 
+    def _listen_urls(self, port: int) -> tuple[str, ...]:
+        """Return the URLs of a port for clients."""
+        hosts = dict.fromkeys((self._node.addresses.client_bind, "127.0.0.1"))
+        return tuple(etcd_config.url(host, port) for host in hosts)
+
     def _listen_peer_urls(self) -> tuple[str, ...]:
         """Return the configured peer URL, and that of the port which the other members still dial.
 
@@ -107,10 +113,10 @@ class EtcdConfigurator:
         wanted = self._node.settings
         port = urllib.parse.urlsplit(self._node.state.me.etcd.registered_peer_url).port
         new = etcd_config.url(host, wanted.peer_port)
-        if port is None or port in (wanted.peer_port, wanted.port, wanted.metrics_port):
+        if port is None or port in wanted.ports:
             return (new,)
         old = etcd_config.url(host, port)
-        running = service.state() is Service.RUNNING and old in etcd_config.listening_urls()
+        running = service.state() is Service.RUNNING and old in listening.read_running().urls
         return (new, old) if running or not config_check.bind_error(host, port) else (new,)
 
     def config_for(
@@ -135,14 +141,12 @@ class EtcdConfigurator:
         extra = wanted.extra and known_settings.resolve(
             program or service.binary("etcd"), wanted.extra
         )
-        listen = (node.addresses.client_bind, "127.0.0.1")
         return etcd_config.EtcdConfig(
             name=node.member,
             data_dir=node.root.etcd_dir,
             version=version,
-            listen_client_urls=tuple(
-                dict.fromkeys(etcd_config.url(at, wanted.port) for at in listen)
-            ),
+            listen_client_urls=self._listen_urls(wanted.port),
+            listen_http_urls=self._listen_urls(wanted.http_port) if wanted.http_port else (),
             advertise_client_urls=(etcd_config.url(node.client_host, wanted.port),),
             listen_peer_urls=self._listen_peer_urls(),
             advertise_peer_urls=(node.peer_url,),

@@ -15,8 +15,8 @@ import shlex
 from collections.abc import Mapping
 
 from hook.context import resolution
-from hook.context.settings import BY_NAME, Settings
-from values import classic_options
+from hook.context.settings import BY_NAME, ETCD, Settings
+from values import classic_options, etcd_options
 from values.options import Raw
 
 KEY = "inherited-options"
@@ -36,11 +36,16 @@ def read(state: Mapping[str, str]) -> Raw:
 
 
 def select_for_export(in_force: Raw) -> Raw:
-    """Return the options in force that differ from their defaults."""
+    """Return the options in force that differ from their defaults.
+
+    An export without `lease-checkpoints` means false; see `creation_options`.
+    """
     return {
         name: value
         for name, value in sorted(in_force.items())
-        if name not in NOT_EXPORTED and value != BY_NAME[name].default
+        if name not in NOT_EXPORTED
+        and value != BY_NAME[name].default
+        and not (name in ETCD and etcd_options.has_etcd_default(BY_NAME[name], in_force))
     }
 
 

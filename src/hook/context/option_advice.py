@@ -7,9 +7,10 @@ from collections.abc import Collection, Iterator
 import msgspec
 
 from cluster.analysis import wording
+from cluster.model import versions
 from cluster.model.advisory import Advisory, Topic
 from hook.context.settings import OPTIONS, SECRET_OPTIONS, Settings
-from values import classic_options
+from values import classic_options, juju_run
 from values.options import Raw
 
 _NEED_REMOTE = (
@@ -36,12 +37,14 @@ class Deployment(msgspec.Struct, frozen=True):
         related: the endpoints that have a relation.
         planned: the number of units that are not being removed.
         began_empty: the application has bootstrapped a new, empty cluster, and still runs it.
+        can_split_ports: the installed etcd may serve gRPC on a port of its own.
     """
 
     application: str
     related: Collection[str] = ()
     planned: int = 3
     began_empty: bool = False
+    can_split_ports: bool = True
 
 
 def list_advisories(settings: Settings, given: Raw, deployment: Deployment) -> Iterator[Advisory]:
@@ -116,6 +119,10 @@ def _list_idle_others(settings: Settings, deployment: Deployment) -> Iterator[_I
         )
     if "etcd-client" not in related:
         yield ("shared-prefixes",), "until you integrate an application with etcd-client"
+    if not deployment.can_split_ports:
+        fixed = " or ".join(map(versions.dotted, versions.SPLIT_PORTS_FROM))
+        command = juju_run.quoted(deployment.application, "upgrade")
+        yield ("http-port",), f"on speed before etcd {fixed}. To preview an upgrade, run {command}"
     if not settings.standby:
         yield ("drill",), f"without standby-of. {reset}"
     if deployment.began_empty:

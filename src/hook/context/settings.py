@@ -36,9 +36,11 @@ from values.options import Group, Option, Raw, Value
 ETCD: Mapping[str, str] = {
     "port": "port",
     "peer-port": "peer_port",
+    "http-port": "http_port",
     **{option.name: field for field, option in etcd_options.OPTIONS.items()},
 }
 """The options that need a restart of etcd, each with its attribute of `Settings`."""
+_PORTS = ("port", "peer-port", "metrics-port", "http-port")
 SECRET_OPTIONS = ("rclone-config", "backup-passphrase", "take-over-credentials", "standby-of")
 
 
@@ -142,6 +144,7 @@ class Settings(EtcdOptions, records.Redacted, records.PartlyCompared, frozen=Tru
     port: int = options.integer("port", 2379, 1, 65535)
     peer_port: int = options.integer("peer-port", 2380, 1, 65535)
     metrics_port: int = options.integer("metrics-port", 2381, 1, 65535, off=True)
+    http_port: int = options.integer("http-port", 0, 1, 65535, off=True)
     backup_remote: str = options.plain("backup-remote", "")
     backup_interval: float = _schedule("backup-interval", "1h", lambda each: each.interval)
     backup_cron: str = _schedule("backup-interval", "1h", lambda each: each.cron)
@@ -243,6 +246,11 @@ class Settings(EtcdOptions, records.Redacted, records.PartlyCompared, frozen=Tru
         """A hash of the options that etcd reads. It is the same on all units."""
         return _fingerprint(self.raw)
 
+    @property
+    def ports(self) -> tuple[int, ...]:
+        """All configured ports. One that is off is 0."""
+        return self.port, self.peer_port, self.metrics_port, self.http_port
+
     def list_problems(self, *names: str) -> list[Problem]:
         """Return the problems that hold back any of these options."""
         return [each for each in self.problems if not set(names).isdisjoint(each.names)]
@@ -285,8 +293,8 @@ class Settings(EtcdOptions, records.Redacted, records.PartlyCompared, frozen=Tru
 
     @property
     def has_default_etcd_options(self) -> bool:
-        """Whether every option that etcd reads has its default value."""
-        defaults = Settings()
+        """Whether every option that etcd reads has its default, or is `lease-checkpoints`."""
+        defaults = Settings(lease_checkpoints=self.lease_checkpoints)
         return all(getattr(self, name) == getattr(defaults, name) for name in ETCD.values())
 
     @property
@@ -327,6 +335,8 @@ class Settings(EtcdOptions, records.Redacted, records.PartlyCompared, frozen=Tru
 
 def _fingerprint(raw: Raw) -> str:
     ports = {key: raw.get(key) for key in ("port", "peer-port")}
+    if raw.get("http-port"):  # Earlier releases must compute the same fingerprint without it.
+        ports["http-port"] = raw["http-port"]
     text = json.dumps(ports | etcd_options.fingerprinted(raw))
     return hashlib.sha256(text.encode()).hexdigest()[:16]
 
@@ -336,8 +346,8 @@ def _name_in_use(name: str, given: Raw) -> str:
 
 
 def _check_ports(accepted: Raw, given: Raw) -> None:
-    for one, other in itertools.combinations(("port", "peer-port", "metrics-port"), 2):
-        if accepted[one] == accepted[other]:
+    for one, other in itertools.combinations(_PORTS, 2):
+        if accepted[one] and accepted[one] == accepted[other]:
             names = f"{_name_in_use(one, given)} and {_name_in_use(other, given)}"
             raise InvalidValueError(f"{names} are both {accepted[one]}. Use different ports")
 
@@ -386,7 +396,7 @@ REMOTE = Group(
 """The secrets `rclone-config` and `backup-passphrase` belong here too. `Backups` holds them."""
 _DECLARED_GROUPS = (
     REMOTE,
-    Group(("port", "peer-port", "metrics-port"), _check_ports),
+    Group(_PORTS, _check_ports),
     Group(("heartbeat-interval", "election-timeout"), _check_timeouts),
     Group(("auto-compaction-mode", "auto-compaction-retention")),
     Group(

@@ -248,7 +248,13 @@ class Node(msgspec.Struct, frozen=True, dict=True):
     @property
     def port(self) -> int:
         """The client port that etcd is using, which may differ from the configured one."""
-        return etcd_config.client_port() or self.settings.port
+        return etcd_config.read_listeners().client_port or self.settings.port
+
+    @property
+    def http_port(self) -> int:
+        """The HTTP port that etcd is using, or 0 if it has none. See `port`."""
+        listeners = etcd_config.read_listeners()
+        return listeners.http_port if listeners.client else self.settings.http_port
 
     @property
     def local_url(self) -> str:

@@ -20,6 +20,7 @@ from collections.abc import Iterator
 import errors
 from backup import keeper_files
 from backup.restore import peer_transfer
+from etcd import listening
 from etcd.release import install, staging
 from etcd.server import config as etcd_config
 from etcd.server import hiding, service
@@ -47,6 +48,7 @@ def paths_to_remove() -> tuple[pathlib.Path, ...]:
         store.ROOT,
         etcd_config.CONFIG,
         etcd_config.CLOSED_CONFIG,
+        listening.HTTP_URLS.path,
         service.START_SCRIPT,
         service.START_SCRIPT.with_name(service.CHECK_SCRIPT_NAME),
         keeper_files.INPUTS.path,

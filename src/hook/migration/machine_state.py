@@ -11,6 +11,7 @@ from collections.abc import Callable
 from msgspec import structs
 
 import errors
+from etcd import listening
 from etcd.server import config as etcd_config
 from etcd.server import hiding, service
 from keeper import systemd_unit
@@ -34,7 +35,7 @@ def record_listening_urls() -> None:
 
     The configuration file is not enough, because it can already hold the next start's addresses.
     """
-    if etcd_config.LISTENING.exists():
+    if listening.RUNNING.exists():
         return
     sockets = {each for pid in service.pids() for each in procfs.listening_sockets(pid)}
     # The charm never configures a peer URL on loopback.
@@ -44,9 +45,9 @@ def record_listening_urls() -> None:
         kind = "client" if port in client_ports else "peer"
         urls.setdefault(kind, []).append(etcd_config.url(host, port))
     if urls:
-        etcd_config.LISTENING.parent.mkdir(mode=0o755, exist_ok=True)
+        listening.RUNNING.parent.mkdir(mode=0o755, exist_ok=True)
         lines = (f'listen-{kind}-urls: "{",".join(found)}"\n' for kind, found in urls.items())
-        files.write(etcd_config.LISTENING, "".join(lines).encode(), 0o644)
+        files.write(listening.RUNNING, "".join(lines).encode(), 0o644)
 
 
 def excuse_earlier_defaults() -> None:

@@ -27,7 +27,7 @@ from etcd.faults import fault_reports
 from etcd.server import exit_reason, hold, service
 from hook.backups import fencing
 from hook.certificates import clock_skew, trust_state
-from hook.context import configurator, local_state, repair_log, stamp_copy
+from hook.context import client_endpoints, configurator, local_state, repair_log, stamp_copy
 from hook.lifecycle.installed_releases import observe_releases
 from hook.reconcile import load_balancer, packet_loss, served_data
 from machine import boot, state_file, untrusted
@@ -99,6 +99,7 @@ class Observer:
         """Return the view without the facts that only the remote has."""
         node = self._node
         stamp_copy.save(node)
+        client_endpoints.record_http_urls(node)
         etcd = observe_etcd(node, ready=node.ready, moving=node.move_to is not None)
         # Read Juju's units after etcd's members. In the opposite order, a member that has just
         # joined could be mistaken for a member whose unit was removed.
@@ -378,7 +379,9 @@ def _publish_unit_state(
     if join_limits.has_joined(etcd):
         node.local_state.clear_joins()
     if node.ready:
-        node.state.update_me(peer_url=node.peer_url, client_url=node.client_url)
+        node.state.update_me(
+            peer_url=node.peer_url, client_url=node.client_url, http_port=node.http_port
+        )
     rotations = node.peers.rotations()
     zone = untrusted.printable(os.environ.get("JUJU_AVAILABILITY_ZONE", ""), 100)
     presented = trust_state.signing_cas(node.certificates, rotations)
@@ -405,6 +408,7 @@ def _publish_unit_state(
         timed_out=packet_loss.has_waited_for_quorum(node),
     )
     node.peers.publish(node.state.me)
+    client_endpoints.record_http_urls(node)  # This unit's own port may have changed.
 
 
 def _running_options(node: Node, etcd: Etcd) -> str:

@@ -8,10 +8,11 @@ import urllib.request
 
 import pytest
 from msgspec import structs
-from restored_cluster import Restored, handshake
+from restored_cluster import Restored
 
 from etcd.client import https
 from etcd.server import service
+from support.tls_probe import handshake
 from tls import pem_files
 
 REFUSED = r"alert (bad certificate|unknown ca)|alert certificate|reset by peer|EOF"
@@ -61,8 +62,10 @@ def test_only_units_can_connect_while_client_access_is_blocked(restored):
     for node in restored.nodes:
         for stranger in (restored.client, restored.cluster.tls, None):
             with pytest.raises((ssl.SSLError, ConnectionError), match=f"(?i){REFUSED}"):
-                handshake(node, stranger)
-        assert handshake(node, restored.founder), "the server must send its HTTP/2 settings"
+                handshake(node.client_url, stranger)
+        assert handshake(node.client_url, restored.founder), (
+            "the server must send its HTTP/2 settings"
+        )
     for arguments in (
         ("put", "key-0", "lost"),
         ("get", "key-0"),
@@ -97,7 +100,7 @@ def test_only_units_can_connect_while_client_access_is_blocked(restored):
     assert etcdctl(restored, restored.client, "user", "add", "somebody:secret").returncode == 0
     for node in restored.nodes:
         with pytest.raises((ssl.SSLError, ConnectionError), match=f"(?i){REFUSED}"):
-            handshake(node, restored.founder)
+            handshake(node.client_url, restored.founder)
 
 
 def test_cluster_serves_clients_when_only_some_members_are_unblocked(restored):

@@ -10,7 +10,7 @@ import urllib.request
 
 import pytest
 from msgspec import structs
-from restored_cluster import LOOPBACK, Restored, handshake
+from restored_cluster import LOOPBACK, Restored
 
 from etcd.admin import peer_port
 from etcd.client import https
@@ -19,6 +19,7 @@ from etcd.server import config as etcd_config
 from etcd.server import hold, service
 from support import start_script, waiting
 from support.any_record import replace
+from support.tls_probe import handshake
 from tls import revocation, store
 from tls.generation_uri import GenerationId
 
@@ -100,23 +101,23 @@ def test_restored_members_reject_clients_until_unblocked(held):
     for node in held.nodes:
         for certificate in (held.client, held.founder, None):
             with pytest.raises((ssl.SSLError, ConnectionError)):
-                handshake(node, certificate)
+                handshake(node.client_url, certificate)
         assert held.gateway_status(node) is None
 
     hold.release()
-    assert all(handshake(node, held.client) for node in held.nodes)
+    assert all(handshake(node.client_url, held.client) for node in held.nodes)
     online = held.await_members(held.client)
     assert online.get("key").value == b"before"
     assert online.put("key", "after")
     wait_until(lambda: all(map(held.gateway_status, held.nodes)))
     with pytest.raises((ssl.SSLError, ConnectionError)):
-        handshake(held.nodes[0], held.founder)
+        handshake(held.nodes[0].client_url, held.founder)
     assert all(process.poll() is None for process in held.processes)
 
     serial = store.Store(held.client.cert.parents[1], owner=None).load("client").serial
     etcd_config.CRL.write_bytes(revocation.render(held.ours.peer, {serial: 0}))
     with pytest.raises((ssl.SSLError, ConnectionError)):
-        handshake(held.nodes[0], held.client)
+        handshake(held.nodes[0].client_url, held.client)
 
 
 def test_member_counts_as_started_only_once_it_has_quorum(held):

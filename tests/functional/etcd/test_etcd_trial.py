@@ -9,6 +9,7 @@ import other_user
 import pytest
 
 import errors
+from etcd import listening
 from etcd.datadir.root import DataRoot
 from etcd.server import config as etcd_config
 from etcd.server import config_check, service
@@ -25,7 +26,7 @@ def config(cluster) -> etcd_config.EtcdConfig:
 
 @pytest.fixture(autouse=True)
 def _no_etcd_runs(monkeypatch, tmp_path):
-    monkeypatch.setattr(etcd_config, "LISTENING", tmp_path / "listening")
+    monkeypatch.setattr(listening, "RUNNING", tmp_path / "listening")
 
 
 def test_valid_configuration_passes(config, tmp_path):
@@ -60,7 +61,7 @@ def test_check_rejects_port_used_by_another_program_but_not_by_etcd(config, tmp_
         said = config_check.find_problem(changed, tmp_path / "trial")
         assert said == f"another program listens on port {port} of 127.0.0.1"
         # The systemd unit records this at each start.
-        etcd_config.LISTENING.write_text(f'listen-peer-urls: "{taken}"\n')
+        listening.RUNNING.write_text(f'listen-peer-urls: "{taken}"\n')
         assert config_check.find_problem(changed, tmp_path / "trial") == ""
 
 
@@ -120,7 +121,7 @@ def test_ports_of_running_etcd_are_accepted_even_if_not_recorded(cluster, tmp_pa
     assert "another program" in config_check.find_problem(node.config, tmp_path / "trial")
     monkeypatch.setattr(service, "pids", lambda: [node.process.pid])
     machine_state.record_listening_urls()
-    assert etcd_config.listening_urls() == {node.client_url, node.peer_url}
+    assert listening.read_running().urls == {node.client_url, node.peer_url}
     assert config_check.find_problem(node.config, tmp_path / "trial") == ""
     with socket.create_server(("127.0.0.1", 0)) as other:
         taken = etcd_config.url(*other.getsockname())

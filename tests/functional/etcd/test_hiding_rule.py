@@ -17,6 +17,7 @@ from unittest import mock
 import pytest
 
 import errors
+from etcd import listening
 from etcd.client.api import Client
 from etcd.server import config as etcd_config
 from etcd.server import hiding, service
@@ -56,12 +57,12 @@ class Container:
             ("", PORT), family=socket.AF_INET6, backlog=4096, dualstack_ipv6=True
         )
         service.USER = "nobody"
-        etcd_config.LISTENING = folder / "listening"
+        listening.RUNNING = folder / "listening"
         self.configure(*LISTENED)
 
     def configure(self, *hosts: str) -> None:
         urls = ",".join(etcd_config.url(host, PORT) for host in hosts)
-        etcd_config.LISTENING.write_text(f'listen-client-urls: "{urls}"\n')
+        listening.RUNNING.write_text(f'listen-client-urls: "{urls}"\n')
 
     def refuses_other_machine(self, host: str) -> bool:
         command = [*self.enter.split(), "bash", "-c", f"exec 3<>/dev/tcp/{host}/{PORT}"]
@@ -101,6 +102,14 @@ def only_new_connections_to_etcd_are_refused(container: Container) -> None:
             assert served.recv(1) == b"x"
     assert not any(map(refuses, LISTENED)) and not container.refuses_other_machine(OWN)
     assert not list_tables()
+
+
+def http_port_is_refused_too(_container: Container) -> None:
+    lines = {"client": etcd_config.url(OWN, PORT + 1), "client-http": etcd_config.url(OWN, PORT)}
+    listening.RUNNING.write_text("".join(f'listen-{k}-urls: "{v}"\n' for k, v in lines.items()))
+    with hiding.hidden():
+        assert refuses()
+    assert not refuses()
 
 
 def wildcard_listener_is_hidden_on_all_addresses(container: Container) -> None:
@@ -220,6 +229,7 @@ def missing_privilege_is_an_obstacle(container: Container) -> None:
     "scenario",
     [
         only_new_connections_to_etcd_are_refused,
+        http_port_is_refused_too,
         wildcard_listener_is_hidden_on_all_addresses,
         local_connection_through_dnat_is_refused,
         rule_has_no_set,

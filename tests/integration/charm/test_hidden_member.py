@@ -63,7 +63,8 @@ def test_refresh_takes_over_a_hidden_member(cluster: Cluster, followers, etcd_ch
     unit, other = followers
     with long_copy.running(cluster, unit):
         pid = cluster.shell(unit, PID).strip()
-        helpers = f"grep -vx {pid} /sys/fs/cgroup/system.slice/etcd.service/cgroup.procs"
+        group = cluster.shell(unit, "systemctl show etcd -p ControlGroup --value").strip()
+        helpers = f"grep -vx {pid} /sys/fs/cgroup{group}/cgroup.procs"
         cluster.shell(unit, f"kill -KILL $({helpers})")
         released_charms.start_refresh(cluster, etcd_charm)
         log = "journalctl -u etcd-keeper"

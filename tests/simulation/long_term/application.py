@@ -21,6 +21,7 @@ from cluster.access.accounts import AuthChange, AuthOperation
 from cluster.access.model import ROLE_PREFIX, AuthStore
 from cluster.analysis import unit_report
 from cluster.model import generation, steps, view
+from etcd import listening
 from etcd.admin import drain
 from etcd.client import auth
 from etcd.datadir.root import DataRoot
@@ -251,7 +252,7 @@ class Application:
             (service, "needs_restart", member.needs_restart),
             (service, "version", lambda: _VERSION),
             (service, "binary", lambda name, **_: member.folder / name),
-            (etcd_config, "client_port", lambda: 2379),
+            (etcd_config, "read_listeners", listening.Listeners),
             (trust_check, "can_load", lambda *_: True),
             (auth, "read_store", lambda _: self.users),
             (auth, "apply_changes", lambda _, changes, __: self._change_users(changes)),

@@ -86,3 +86,12 @@ def test_invalid_arguments_give_one_line_error(run, words):
 
 def test_no_members_is_an_error(run):
     assert "juju status" in run("", members={}, code=1)
+
+
+def test_http_format_follows_the_http_port(run, capsys):
+    assert run("--format http", (STABLE,)) == STABLE
+    http = ("https://10.0.0.10:2382",)
+    admin_command.CONFIG_FILE.write(AdminConfig((), published=Endpoints((STABLE,), MEMBERS, http)))
+    for words, expected in (([], STABLE), (["--format=http"], http[0])):
+        assert etcd_admin.main(["endpoints", *words]) == 0
+        assert capsys.readouterr().out.strip() == expected

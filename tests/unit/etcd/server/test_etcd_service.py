@@ -15,6 +15,7 @@ import yaml
 
 import errors
 from cluster.model.view import Service
+from etcd import listening
 from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import Stamp
 from etcd.server import config as etcd_config
@@ -126,6 +127,9 @@ def test_unit_file_has_hardening_and_start_conditions(machine):
         "ReadWritePaths=/srv/etcd",
         f"ExecStart=/bin/sh {service.START_SCRIPT} /srv/etcd",
         "SyslogIdentifier=etcd",
+        "Slice=-.slice",
+        "CPUWeight=1000",
+        "IOWeight=1000",
         "User=etcd",
         "Type=notify",
         "ProtectSystem=strict",
@@ -802,3 +806,25 @@ def test_large_database_is_left_to_the_keeper(machine, setting, mib, configured,
     etcd_config.CONFIG.write_text(setting + configured)
     assert pathlib.Path(started(machine)).read_text() == setting + used
     assert service.UNCHECKED_CONFIG.exists() == (configured != used)
+
+
+@pytest.mark.parametrize(
+    ("version", "splits"),
+    [
+        *((each, False) for each in ("3.4.45", "3.5.31", "3.6.12", "3.7.0-rc.0", "unknown")),
+        *((each, True) for each in ("3.5.32", "3.6.13", "3.6.100", "3.7.0", "3.10.1")),
+    ],
+)
+def test_ports_are_split_only_if_etcd_applies_the_crl(machine, version, splits):
+    """The program changes after the configuration was written, as with a package."""
+    service.ensure_unit(machine)
+    http = ("https://[fd00::1]:2382", "https://127.0.0.1:2382")
+    etcd_config.ensure_config(replace(CONFIG, listen_http_urls=http))
+    service.JOINED_CONFIG.touch()
+    (service.INSTALLED / "etcd").write_text(f"#!/bin/sh\necho 'etcd Version: {version}'\n")
+    used = listening.read(pathlib.Path(started(machine)))
+    assert used.for_clients == (*CONFIG.listen_client_urls, *http)
+    assert used.http == (http if splits else ())
+    assert service.joins_ports() is not splits
+    assert listening.read_running().http == http
+    assert not service.needs_restart()

@@ -219,7 +219,7 @@ def test_description_states_the_unit(name):
 @pytest.mark.parametrize("name", RANGES)
 def test_integer_outside_its_limits_is_rejected(name):
     low, high = RANGES[name]
-    zero_is_off = name in ("metrics-port", "backup-bandwidth")
+    zero_is_off = name in ("metrics-port", "http-port", "backup-bandwidth")
     for value in (-1 if zero_is_off else low - 1, high + 1):
         with pytest.raises(SettingsError, match=f"{name}={value}"):
             strict_options.parse({**DEFAULTS, name: value})
@@ -254,6 +254,21 @@ def test_lease_checkpoints_change_fingerprint_only_when_on():
     )
     assert (off.lease_checkpoints, on.lease_checkpoints) == (False, True)
     assert on.fingerprint != off.fingerprint == "1917172c64ffbb87"
+
+
+def test_http_port_changes_fingerprint_only_when_set():
+    off, on = (strict_options.parse({**DEFAULTS, "http-port": each}) for each in (0, 2382))
+    assert on.fingerprint != off.fingerprint == "1917172c64ffbb87"
+
+
+@pytest.mark.parametrize("taken", [2379, 2380, 2381])
+def test_http_port_must_differ_from_the_other_ports(taken):
+    with pytest.raises(SettingsError, match="http-port"):
+        strict_options.parse({**DEFAULTS, "http-port": taken})
+
+
+def test_two_ports_can_be_off():
+    assert strict_options.parse({**DEFAULTS, "metrics-port": 0}).ports == (2379, 2380, 0, 0)
 
 
 def test_new_etcd_option_takes_effect_only_when_changed(monkeypatch):

@@ -14,6 +14,7 @@ import errors
 from cluster.model import unit_record
 from cluster.model.unit_record import Unit
 from cluster.model.view import Service
+from etcd import listening
 from etcd.datadir.stamp import Stamp
 from etcd.release import install
 from etcd.server import config as etcd_config
@@ -75,8 +76,9 @@ class Application:
     def hook(self, unit: str):
         """Yield a unit for one hook on its own machine, and publish its state afterwards."""
         at = self.folder / unit.replace("/", "-")
-        for name in ("CONFIG", "CLOSED_CONFIG", "LISTENING"):
+        for name in ("CONFIG", "CLOSED_CONFIG"):
             self.monkeypatch.setattr(etcd_config, name, at / "etc" / name.lower())
+        self.monkeypatch.setattr(listening, "RUNNING", at / "etc" / "listening")
         self.monkeypatch.setattr(files, "MEMORY", at / "run")
         self.monkeypatch.setattr(local_state.TIMERS_FILE, "path", at / "run" / "since")
         self.monkeypatch.setattr(config_rollout.FAILED, "path", at / "run" / "failed")
@@ -466,12 +468,12 @@ def test_urls_keep_old_port_until_restart(application):
     service_started = 'listen-client-urls: "https://198.18.0.1:2379,https://127.0.0.1:2379"\n'
     application.raw["port"] = 2399
     with application.hook("etcd/1") as made:
-        etcd_config.LISTENING.write_text(service_started)
+        listening.RUNNING.write_text(service_started)
         config_rollout.apply_options(made, options_only=False)
         assert "https://198.18.0.1:2399" in application.text("etcd/1")
         assert made.local_url == "https://127.0.0.1:2379"
         assert made.client_url == "https://198.18.0.1:2379"
-        etcd_config.LISTENING.write_text(service_started.replace("2379", "2399"))
+        listening.RUNNING.write_text(service_started.replace("2379", "2399"))
         assert made.local_url == "https://127.0.0.1:2399"
         assert made.client_url == "https://198.18.0.1:2399"
         # A hook in which Juju is not asked for addresses.
@@ -494,8 +496,8 @@ def test_urls_keep_old_port_until_restart(application):
 )
 def test_malformed_listener_file_is_ignored(application, text):
     with application.hook("etcd/1"):
-        etcd_config.LISTENING.write_text(text)
-        assert etcd_config.client_port() == 2379, (
+        listening.RUNNING.write_text(text)
+        assert etcd_config.read_listeners().client_port == 2379, (
             "the port comes from the root-owned configuration file"
         )
-        assert etcd_config.listening_urls() == frozenset()
+        assert listening.read_running().urls == frozenset()

@@ -21,6 +21,7 @@ WORK_ALONE = {
     "port": 3379,
     "peer-port": 3380,
     "metrics-port": 3381,
+    "http-port": 3382,
     "heartbeat-interval": 150,
     "election-timeout": 2000,
     "quota-backend-bytes": 1 << 30,
@@ -154,3 +155,8 @@ def test_option_that_another_setting_disables_is_named(options, facts, named):
 )
 def test_option_that_asks_for_nothing_gets_no_advice(options):
     assert advise(options) == []
+
+
+def test_http_port_is_named_while_etcd_cannot_split_its_ports():
+    (found,) = advise({"http-port": 2382}, can_split_ports=False)
+    assert found.message.startswith("http-port has no effect")

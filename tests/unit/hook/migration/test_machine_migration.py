@@ -7,6 +7,7 @@ import pathlib
 import pytest
 
 import errors
+from etcd import listening
 from etcd.server import config as etcd_config
 from etcd.server import hiding, service
 from hook.migration import keeper_inputs, machine_state, procedure
@@ -59,7 +60,7 @@ def test_firewall_takes_over_only_a_hidden_member(link, monkeypatch, is_hidden):
 
 @pytest.fixture
 def _port_change_is_pending(tmp_path, monkeypatch):
-    monkeypatch.setattr(etcd_config, "LISTENING", tmp_path / "run" / "listening")
+    monkeypatch.setattr(listening, "RUNNING", tmp_path / "run" / "listening")
     monkeypatch.setattr(etcd_config, "CONFIG", tmp_path / "config")
     etcd_config.CONFIG.write_text('listen-client-urls: "https://127.0.0.1:12379"\n')
 
@@ -70,16 +71,16 @@ def test_client_port_is_the_one_in_use(monkeypatch):
     monkeypatch.setattr(service, "pids", lambda: [1234])
     monkeypatch.setattr(procfs, "listening_sockets", lambda _: sockets)
     machine_state.record_listening_urls()
-    assert etcd_config.client_port() == 2379
-    assert "https://[fd00::1]:2380" in etcd_config.listening_urls()
+    assert etcd_config.read_listeners().client_port == 2379
+    assert "https://[fd00::1]:2380" in listening.read_running().urls
 
 
 @pytest.mark.usefixtures("_port_change_is_pending")
 def test_stopped_etcd_uses_configured_port(monkeypatch):
     monkeypatch.setattr(service, "pids", list)
     machine_state.record_listening_urls()
-    assert etcd_config.client_port() == 12379
-    assert etcd_config.listening_urls() == frozenset()
+    assert etcd_config.read_listeners().client_port == 12379
+    assert listening.read_running().urls == frozenset()
 
 
 @pytest.fixture
