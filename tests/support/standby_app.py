@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from hook.certificates import old_ca, operator_clients
 from hook.certificates.manager import Keyring
-from hook.standby import export, publishing
+from hook.standby import export_updates, publishing
 from hook.standby.export import Export
 from relations import certificates
 from relations.peer import network
@@ -61,7 +61,7 @@ class Application:
         return Export.from_text(self.current().bounded().to_text())
 
     def update(self) -> Update:
-        return export.to_update(self.current())
+        return export_updates.to_update(self.current())
 
     def issue(self, name: str) -> Pair:
         """Issue and record a client certificate."""

@@ -52,7 +52,7 @@ class Update(records.Redacted, frozen=True):
         interval: the seconds between its uploads to the archive.
         revoked: its revoked serial numbers; see `tls.revocation`.
         ca_keys: a hash of each private key of its client CA. A rotation has two keys.
-        clients: everything else, encrypted again; see `hook.standby.export`.
+        clients: everything else, encrypted again; see `hook.standby.export_updates`.
     """
 
     REDACTED = ("keys", "clients")

@@ -36,8 +36,8 @@ from hook.context import inheritance
 from hook.context.unit import Node
 from hook.reconcile import fast_path
 from hook.restore import propose, sharing, space_checks
+from hook.standby import adoption, export_updates, inheriting
 from hook.standby import export as exports
-from hook.standby import inheriting
 from relations import liveness, s3
 from relations.peer.relation import Peers
 from tls import inventory
@@ -94,7 +94,7 @@ def _promote(
     follower = Follower(backups.remote(), given.primary, backups.workdir)
     with node.peers.tracking_leadership():
         preview = _preview(follower, node.peers, rehearsal=rehearsal, planned=planned)
-        export = exports.apply_update(given, follower.update)
+        export = export_updates.apply_update(given, follower.update)
         preview.warnings.extend([*export.warnings, *_list_stranded(node, export)])
         if export.partial:
             preview.obstacles.append("the records of clients are missing, and need a new export")
@@ -111,7 +111,7 @@ def _promote(
         preview = structs.replace(preview, point=built, warnings=[*preview.warnings, guessed_ttls])
         proposal = _build_proposal(node, follower, preview, path)
         sharing.start_share(node, proposal)
-        exports.adopt(node, export, _charm_users(path))
+        adoption.adopt(node, export, _charm_users(path))
         inheriting.inherit(node.peers, given, is_drill=rehearsal)
         fenced = _NOT_FENCED if rehearsal else _test_fencing(follower)
     application, model, _ = node.peers.identity
@@ -151,7 +151,7 @@ def _describe_lacking(host: ActionHost, node: Node, export: exports.Export) -> d
 
 def _list_stranded(node: Node, export: exports.Export) -> list[str]:
     """Return a warning for each certificate that this standby issued from another CA."""
-    bundle = exports.promoted_cas(node.peers, export).client.copies
+    bundle = adoption.promoted_cas(node.peers, export).client.copies
     trusted = {
         rotation_record.short_fingerprint(ca.fingerprint) for ca in inventory.details(bundle)
     }

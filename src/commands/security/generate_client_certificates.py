@@ -18,7 +18,7 @@ from hook.backups.manager import EXPORT_KEY
 from hook.certificates import scraper_clients
 from hook.context.unit import Node
 from hook.reconcile import fast_path
-from hook.standby import export
+from hook.standby import adoption, export, export_updates
 from tls import client_archive
 from tls.ca import CA
 from tls.issued import Access, IssuedCertificate
@@ -69,7 +69,7 @@ def inherited_ca(host: ActionHost) -> CA | None:
     found = export.read(host.charm.model, node)
     mirrored = updates.MIRRORED_FILE.inside(Mirror(host.charm.build_backups(node).workdir).path)
     update = updates.parse(mirrored.read(), found.keys)
-    cas = export.promoted_cas(node.peers, export.apply_update(found, update))
+    cas = adoption.promoted_cas(node.peers, export_updates.apply_update(found, update))
     return cas.client
 
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 import base64
 import hashlib
 import re
-import time
 import zlib
 from typing import TYPE_CHECKING
 
@@ -22,23 +21,17 @@ import records
 from backup import keeper_files
 from backup.catalog.signing import Keys
 from backup.remote.error_map import RemoteError
-from backup.standby import updates
 from backup.standby.credentials import Primary
-from backup.standby.updates import Update
 from hook.access import record as access_record
 from hook.backups.remotes import Remotes
 from hook.certificates import old_ca, operator_clients
 from hook.context import inheritance
 from relations import option_secrets
-from tls import issued, revocation
-from tls.ca import ClusterCAs
+from tls import issued
 from values.options import Raw, Value
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
-
     from hook.context.unit import Node
-    from relations.peer.relation import Peers
 
 OPTION = "standby-of"
 SECRET = "export"  # noqa: S105 - the label of the primary's secret
@@ -222,95 +215,3 @@ def read(model: ops.Model, node: Node) -> Export:
             "another primary or folder, deploy another application"
         )
     return found
-
-
-def promoted_cas(peers: Peers, export: Export) -> ClusterCAs:
-    """Return the standby's own peer CA, together with the primary's client CA."""
-    own = peers.require_authorities()
-    peer_ca = {k: v for k, v in own.to_secret().items() if k.startswith("peer-")}
-    return ClusterCAs.from_secret(peer_ca | export.client_ca).renewed(time.time())
-
-
-def adopt(node: Node, export: Export, users: Iterable[str]) -> None:
-    """On the leader of a standby, take over the primary's client CA and its records of clients.
-
-    The peer CA stays the standby's own, so no old member can ever join the new cluster.
-
-    `export` must have its newest update applied. `users` are the etcd users that the primary's
-    charm created. Those that the export does not explain belong to its relations or to newer
-    certificates, and must not be deleted.
-    """
-    peers = node.peers
-    peers.replace_authorities(promoted_cas(peers, export))
-    old_ca.inherit(node, export.old_ca)
-    both = issued.unexpired([export.issued, *peers.client_certificates()], time.time())
-    peers.record_client_certificates(issued.to_text(both))
-    operator_clients.add_revoked_serials(peers, revocation.parse_revoked_serials(export.revoked))
-    if export.passwords:
-        access_record.write_passwords(peers, export.passwords)
-    access_record.record_original_name(peers, export.common_name)
-    explained = {each.name for each in issued.unexpired([export.issued], time.time())}
-    record = structs.replace(
-        access_record.read_record(peers),
-        managed_since=export.managed_since,
-        released=export.released,
-        inherited=tuple(sorted(set(users) - explained)),
-    )
-    access_record.write_record(peers, record)
-
-
-# Updates bring an export up to date with the primary's current state.
-#
-# The signing keys are on every unit's disk, so a stolen disk can read and forge an update. The
-# passwords, the CA certificates and an old cluster's CA are therefore encrypted a second time,
-# with the client CA's private key, which is only in Juju secrets.
-#
-# That key itself is never in an update. A scheduled renewal keeps it. `rotate-ca` replaces it,
-# often because it has leaked, and the holder of an old export must not be able to learn the new
-# key. The same goes for the passphrases and the credentials of the remotes.
-
-
-def to_update(current: Export) -> Update:
-    """Return the update for a primary's complete, current export."""
-    hashes = {key: digest for digest, key in current.ca_keys.items()}
-    keyless = {field: hashes.get(text, text) for field, text in current.client_ca.items()}
-    public = structs.replace(current, client_ca=keyless, revoked="", remotes=None)
-    clients = msgspec.json.encode(public)
-    return Update(
-        sequence=current.sequence,
-        export=current.fingerprint,
-        keys=current.keys,
-        interval=current.interval,
-        revoked=current.revoked,
-        ca_keys=tuple(current.ca_keys),
-        clients=updates.encrypt(current.client_ca["client-ca-key"], clients),
-    )
-
-
-def apply_update(export: Export, update: Update | None) -> Export:
-    """Return the newest state in an export and an update, with the revocations of both."""
-    if update is None:
-        return export
-    newer = update.sequence >= export.sequence
-    # For an export without records of clients, older records are better than none.
-    merged = (_decrypt(export, update) if newer or export.partial else None) or export
-    keys = export.ca_keys
-    client_ca = export.client_ca
-    if newer and keys.keys() >= set(update.ca_keys):
-        client_ca = {field: keys.get(text, text) for field, text in merged.client_ca.items()}
-    before, since = map(revocation.parse_revoked_serials, (export.revoked, update.revoked))
-    return structs.replace(
-        merged,
-        folder=export.folder,
-        keys=export.keys.extended(update.keys),
-        remotes=export.remotes,
-        client_ca=client_ca,
-        revoked=revocation.to_text(revocation.latest(before | since)),
-    )
-
-
-def _decrypt(export: Export, update: Update) -> Export | None:
-    for key in export.ca_keys.values():
-        if content := updates.decrypt(key, update.clients):
-            return msgspec.json.decode(content, type=Export)
-    return None

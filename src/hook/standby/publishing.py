@@ -11,7 +11,7 @@ from backup import keeper_files
 from backup.standby import updates
 from hook.backups.manager import EXPORT_KEY, SEQUENCE_KEY
 from hook.backups.remotes import Remotes
-from hook.standby import export, kept_export
+from hook.standby import export, export_updates, kept_export
 
 if TYPE_CHECKING:
     import ops
@@ -62,5 +62,5 @@ def write_update(model: ops.Model, node: Node, folder: str) -> None:
         current.sequence,
         current.fingerprint,
     ):
-        data = export.to_update(current).to_bytes()
+        data = export_updates.to_update(current).to_bytes()
         keeper_files.update(keeper_files.SECRETS, standby_update=data)

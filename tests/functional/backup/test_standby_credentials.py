@@ -17,8 +17,8 @@ from backup.standby.documents import Documents, Notice
 from etcd.client.api import Client
 from etcd.server import config as etcd_config
 from etcd.server import temporary
+from hook.standby import adoption, export_updates, publishing
 from hook.standby import export as exports
-from hook.standby import publishing
 from keeper.standby import tasks
 from keeper.standby.primary import PrimaryLink, UpdatePublisher
 from support import keeper_config, standby_app, state_files
@@ -67,7 +67,7 @@ class Sites:
     def merged(self) -> exports.Export:
         """Return what a promotion would adopt without reading the remote."""
         follower = followers.Follower(self.site.remote, self.export.primary, self.far / "work")
-        return exports.apply_update(self.export, follower.update)
+        return export_updates.apply_update(self.export, follower.update)
 
 
 @pytest.fixture
@@ -126,7 +126,7 @@ def test_promoted_member_accepts_the_same_clients_as_the_primary(sites, tmp_path
     primary.revoke("early")
     sites.publish()
     sites.follow()
-    exports.adopt(standby.node, sites.merged(), ())
+    adoption.adopt(standby.node, sites.merged(), ())
     standby.write_certificates()
 
     folder = standby.node.certificates.path("server").parent

@@ -7,7 +7,7 @@ from backup.standby import updates
 from backup.standby.documents import Documents, Notice
 from backup.standby.follower import Follower
 from cluster.model.role_record import Order
-from hook.standby import export, publishing
+from hook.standby import adoption, export, export_updates, publishing
 from simulation.long_term.application import Application
 from simulation.long_term.world import Participant, World
 from support import memory_store
@@ -65,6 +65,6 @@ class Standby(Participant):
         assert self._documents.read_promotion() == order
         assert self._follow("second").documents.read_promotion() == order
         with self.site.unit() as (_, node):
-            export.adopt(node, export.apply_update(self._export, follower.update), ())
+            adoption.adopt(node, export_updates.apply_update(self._export, follower.update), ())
         self.site.bootstrap()
         self.world.settle()

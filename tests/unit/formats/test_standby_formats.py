@@ -16,7 +16,7 @@ from backup.standby import status as standby_status
 from backup.standby.documents import Documents
 from backup.standby.mirror import Mirror, is_needed
 from cluster.model.mode import Stage
-from hook.standby import export
+from hook.standby import export, export_updates
 from support import memory_store
 from unit.formats.stored_samples import (
     assert_kept,
@@ -74,7 +74,7 @@ def test_stored_mirror_yields_its_snapshot(path, tmp_path):
 def test_stored_update_applies_to_stored_export(path):
     first = export.Export.from_text(path.with_name("export.txt").read_text())
     update = updates.parse(updates.MIRRORED_FILE.beside(path).load(), first.keys)
-    merged = export.apply_update(first, update)
+    merged = export_updates.apply_update(first, update)
     found = msgspec.to_builtins({"export": first, "update": update, "merged": merged})
     assert_kept(load(path.with_name("update.json")), found)
     assert merged.fingerprint == update.export

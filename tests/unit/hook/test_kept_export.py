@@ -25,7 +25,7 @@ from hook.backups.remotes import Remotes
 from hook.context import config_rollout, inheritance
 from hook.reconcile import fast_path
 from hook.standby import export as exports
-from hook.standby import inheriting, kept_export, publishing
+from hook.standby import export_updates, inheriting, kept_export, publishing
 from hook.standby import unit as standby_unit
 from hook.standby.export import Export
 from support import standby_app, state_files
@@ -247,7 +247,7 @@ def test_lacking_options_include_changes_since_the_export(primary, heir):
     export = primary.save()
     new = heir(export).configure({"log-level": "warn"})
     primary.configure(PRODUCTION | {"quota-backend-bytes": 1 << 35, "log-level": "debug"})
-    newest = exports.apply_update(export, primary.update())
+    newest = export_updates.apply_update(export, primary.update())
     lacking = inheriting.list_lacking(new.node, new.given, newest, has_relation=False)
     assert inheritance.format_command("etcd", lacking) == (
         "juju config etcd client-address=etcd.example.com quota-backend-bytes=34359738368"
@@ -256,7 +256,9 @@ def test_lacking_options_include_changes_since_the_export(primary, heir):
 
 def test_secrets_stay_out_of_updates_and_databags(primary, heir):
     export = primary.save()
-    inner = updates.decrypt(export.client_ca["client-ca-key"], exports.to_update(export).clients)
+    inner = updates.decrypt(
+        export.client_ca["client-ca-key"], export_updates.to_update(export).clients
+    )
     states = (repr(site.peers.state()) for site in (primary, heir(export)))
     for text in (inner.decode(), repr(export), *states):
         assert PASSPHRASE not in text and "first-secret" not in text

@@ -15,7 +15,7 @@ from hook.access import record
 from hook.backups import remotes
 from hook.context import inheritance
 from hook.context.settings import Settings
-from hook.standby import export, following, inheriting
+from hook.standby import adoption, export, export_updates, following, inheriting
 from relations.peer.schema import PeerError
 from support import fake_unit, standby_app
 from support.any_record import replace
@@ -82,7 +82,7 @@ def test_older_update_removes_no_signing_key():
     older = replace(EXPORT, client_ca={"client-ca-key": "PRIVATE"})
     keys = older.keys.rotated(1.0 + signing.ROTATION_AGE)
     newer = replace(older, keys=keys, sequence=2)
-    assert export.apply_update(newer, export.to_update(older)).keys == keys
+    assert export_updates.apply_update(newer, export_updates.to_update(older)).keys == keys
 
 
 def test_promoted_standby_keeps_revocations_and_unknown_users_but_no_peer_ca(tmp_path):
@@ -90,7 +90,7 @@ def test_promoted_standby_keeps_revocations_and_unknown_users_but_no_peer_ca(tmp
     primary.issue("stolen")
     serial = primary.revoke("stolen")
     exported = primary.export()
-    export.adopt(standby.node, exported, ["related"])
+    adoption.adopt(standby.node, exported, ["related"])
     assert serial in revocation.parse_revoked_serials(standby.peers.revoked())
     assert record.read_record(standby.peers).inherited == ("related",)
     assert not any(name.startswith("peer-") for name in exported.client_ca)

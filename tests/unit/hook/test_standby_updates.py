@@ -20,6 +20,7 @@ from cluster.model.role_record import Order
 from cluster.model.rotation_record import RotationStage
 from hook.access import record
 from hook.certificates import old_ca, operator_clients
+from hook.standby import adoption, export_updates
 from hook.standby import export as exports
 from hook.standby.export import Export
 from support import memory_store, standby_app
@@ -60,8 +61,8 @@ def test_released_export_matches_released_notice():
 def test_released_export_reads_updates_after_twenty_years():
     keys = aged(RELEASED.keys, 20)
     current = replace(RELEASED, keys=keys, revoked="a1:4000000000", sequence=9)
-    merged = exports.apply_update(
-        RELEASED, updates.parse(exports.to_update(current).to_bytes(), RELEASED.keys)
+    merged = export_updates.apply_update(
+        RELEASED, updates.parse(export_updates.to_update(current).to_bytes(), RELEASED.keys)
     )
     assert merged == replace(current, revoked="a1:4000000000 b2:4000000000")
     assert released_documents(keys).read_promotion().application == "standby"
@@ -91,7 +92,7 @@ def test_update_brings_the_current_state(primary):
     primary.revoke("early")
     record.write_passwords(primary.peers, {"web": "PASSWORD"})
     assert primary.current().sequence > export.sequence
-    assert exports.apply_update(export, primary.update()) == primary.current()
+    assert export_updates.apply_update(export, primary.update()) == primary.current()
 
 
 def test_older_update_changes_nothing(primary):
@@ -100,7 +101,7 @@ def test_older_update_changes_nothing(primary):
     primary.revoke("early")
     primary.issue("late")
     export = primary.export()
-    assert exports.apply_update(export, old) == export
+    assert export_updates.apply_update(export, old) == export
     assert export.primary.updated(old) == export.primary
 
 
@@ -134,10 +135,10 @@ def test_new_ca_key_needs_exactly_one_new_export(primary):
         primary.peers.rotate("client", stage)
         update = primary.update()
         assert before.primary.updated(update).needs_export(None)
-        stale = exports.apply_update(before, update)
+        stale = export_updates.apply_update(before, update)
         assert stale.client_ca == before.client_ca and serial in stale.revoked
         assert not during.primary.updated(update).needs_export(None)
-        assert exports.apply_update(during, update) == primary.current()
+        assert export_updates.apply_update(during, update) == primary.current()
     assert not primary.peers.rotations()
 
 
@@ -152,26 +153,26 @@ def test_largest_export_fits_in_a_juju_secret(primary):
     record.write_passwords(primary.peers, {f"u{n}": secrets.token_hex() for n in range(500)})
     current = primary.current()
     current = replace(current, keys=aged(current.keys, 20))
-    export, update = current.bounded(), exports.to_update(current)
+    export, update = current.bounded(), export_updates.to_update(current)
     assert len(export.to_text()) <= exports.MAX_LENGTH
     assert len(base64.b64encode(bytes(exports.MAX_LENGTH + 1000))) < 8192
     assert export.primary.lacks_update(None)
     assert not export.primary.updated(update).lacks_update(None)
-    assert exports.apply_update(export, update) == current
+    assert export_updates.apply_update(export, update) == current
 
 
 def test_old_ca_is_inherited_until_it_is_dropped(primary, tmp_path):
     old, standby = CA.create("old"), standby_app.Application(tmp_path / "standby", "standby")
     primary.finish_takeover(old)
     export = primary.export()
-    exports.adopt(standby.node, export, ())
+    adoption.adopt(standby.node, export, ())
     assert standby.export().old_ca == {"ca-cert": old.cert.decode(), "ca-key": old.key.decode()}
     assert not old_ca.read(standby.model, standby.node).peer_ca and not export.warnings
 
     primary.node.options = {}
-    assert exports.apply_update(export, primary.update()).warnings
+    assert export_updates.apply_update(export, primary.update()).warnings
     old_ca.forget(primary.node)
-    exports.adopt(standby.node, exports.apply_update(export, primary.update()), ())
+    adoption.adopt(standby.node, export_updates.apply_update(export, primary.update()), ())
     assert standby.peers.old_cas() == (b"", b"")
     assert all(old.key.decode() not in each.values() for each in standby.secrets.values())
 
