@@ -315,6 +315,13 @@ class Process:
         """Whether rclone can run as an unprivileged user, because it needs no local files."""
         return not self.settings.local_folders and not self.settings.local_files
 
+    def describe_missing_files(self) -> str:
+        """Return a message that names the files which the remote needs and lacks here, or ""."""
+        missing = ", ".join(filter(_is_missing, self.settings.needed_files))
+        return missing and (
+            f"{self.location} needs {missing}, which this machine lacks. Copy it to every unit"
+        )
+
     def _to_error(self, code: int, stderr: str, *, listed: bool = False) -> RemoteError:
         # Older versions of rclone include the Accept-Encoding header in a request's signature.
         # Google rewrites that header, so the signature no longer matches.
@@ -328,6 +335,10 @@ class Process:
             )
         secrets = [*self.settings.secrets, *_obscured.values()]
         error = error_map.to_error(self.location, code, stderr, secrets, listed=listed)
+        # rclone does not always name the file. It may only say that it has no credentials.
+        is_setup = error.kind in (error_map.Kind.CONFIG, error_map.Kind.CREDENTIALS)
+        if is_setup and (missing := self.describe_missing_files()):
+            return RemoteError(error.kind, missing)
         if "unknown authority" in stderr and not self.settings.ca:
             error.args = (f"{error}. {_TRUST_ADVICE}",)
         return error
@@ -408,3 +419,12 @@ def _complete(options: Mapping[str, str], variables: Mapping[str, str]) -> dict[
     changes = cloud_roles.translate(options, variables)
     merged = {**defaults, **options, **changes}
     return {name: value for name, value in merged.items() if changes.get(name) != ""}
+
+
+def _is_missing(path: str) -> bool:
+    """Return whether a file does not exist. A file that this process may not see may exist."""
+    try:
+        pathlib.Path(path).stat()
+    except OSError as error:
+        return isinstance(error, FileNotFoundError)
+    return False

@@ -33,6 +33,8 @@ _FILE_OPTION = re.compile(
 
 The value alone is not enough to tell, because a secret key may also start with a slash.
 """
+_NOT_KEPT_OPTION = re.compile(r"command|override|socket|^ssh$", re.IGNORECASE)
+"""Matches those of them that name a program, a socket, or a path on the server."""
 _VARIABLE = re.compile(r"(?:AWS|AZURE|GOOGLE|OS)_[A-Z0-9_]+")
 """Matches the variables that rclone's backends read."""
 _VARIABLE_FORM = "NAME=value, where NAME starts with AWS_, AZURE_, GOOGLE_ or OS_"
@@ -207,6 +209,22 @@ class RemoteSettings(records.Redacted, frozen=True):
         """The local files that rclone must read, such as a token file."""
         named = self._named_values
         return tuple(v for name, v in named if v.startswith("/") and _FILE_OPTION.search(name))
+
+    @property
+    def needed_files(self) -> tuple[str, ...]:
+        """The `local_files` that the operator must put on each machine, such as an SSH key.
+
+        Files of sections that `path` does not lead to are left out.
+        """
+        remotes = self.sections
+        names = [paths.remote_name(self.path)]
+        named = list(self.environment)
+        for name in names:  # The list grows by the remotes that each one wraps.
+            options = remotes.get(name, {})
+            named += options.items()
+            names += sorted(set(map(paths.remote_name, paths.find_wrapped(options))) - set(names))
+        values = {value for name, value in named if not _NOT_KEPT_OPTION.search(name)}
+        return tuple(dict.fromkeys(path for path in self.local_files if path in values))
 
     def to_json(self) -> str:
         """Return the settings as JSON, including credentials."""

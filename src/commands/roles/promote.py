@@ -96,6 +96,8 @@ def _promote(
         preview = _preview(follower, node.peers, rehearsal=rehearsal, planned=planned)
         export = export_updates.apply_update(given, follower.update)
         preview.warnings.extend([*export.warnings, *_list_stranded(node, export)])
+        if copy := backups.secondary_remote():  # It is first used after the promotion.
+            preview.warnings.append(copy.describe_missing_files())
         if export.partial:
             preview.obstacles.append("the records of clients are missing, and need a new export")
         if not confirm:

@@ -85,6 +85,7 @@ def test_sftp_missing_key_file_is_an_error(sftp, backups, tmp_path):
     (tmp_path / "id").unlink()
     assert failure_of(Catalog(sftp, "here").read).kind is Kind.CONFIG
     assert failure_of(sftp.check_visible).kind is Kind.CONFIG
+    assert f"needs {tmp_path / 'id'}," in str(failure_of(Catalog(sftp, "here").read))
 
 
 @slow

@@ -83,6 +83,15 @@ def test_secrets_are_redacted():
     assert not error.transient
 
 
+def test_missing_file_is_named_only_if_it_can_be_the_cause(tmp_path):
+    path = tmp_path / "credentials"
+    remote = "type = s3\nenv_auth = true\n", f"AWS_SHARED_CREDENTIALS_FILE={path}"
+    assert f"needs {path}," in str(explain(remote[0], "NoCredentialProviders", remote[1]))
+    assert str(path) not in str(explain(remote[0], "connection refused", remote[1]))
+    path.touch()
+    assert str(path) not in str(explain(remote[0], "NoCredentialProviders", remote[1]))
+
+
 PLANTED = "PLANTED" * 4
 
 

@@ -138,6 +138,20 @@ def test_secret_key_is_not_mistaken_for_a_path():
     assert named.local_files == ("/root/aws", "/root/.ssh/id")
 
 
+def test_needed_files_are_those_of_the_remotes_in_use():
+    config = (
+        "[secret]\ntype = crypt\nremote = both:etcd\npassword = x\n"
+        "[both]\ntype = union\nupstreams = a:one b:two:ro\n"
+        "[a]\ntype = sftp\nkey_file = /root/a\npath_override = /volume1\n"
+        "[b]\ntype = sftp\nkey_file = /root/a\nknown_hosts_file = /root/hosts\n"
+        "[unused]\ntype = sftp\nkey_file = /root/unused\n"
+    )
+    assert remote_settings.from_config("secret:", config).needed_files == (
+        "/root/a",
+        "/root/hosts",
+    )
+
+
 LOCAL = Choice(selection.RemoteState.READY, RemoteSettings("[a]\ntype = local\n", "a:/x"))
 PROXIES = (("HTTPS_PROXY", "http://proxy:3128"), ("NO_PROXY", "10.0.0.0/8"))
 
