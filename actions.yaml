@@ -8,7 +8,7 @@ health:
     abstract gives the verdict, the writes at risk, and recent restores and repairs. summary and
     backups have the details. For scripts, healthy is true or false, reason names the cause of the
     unit's status, advisories lists what needs attention, and role, operations and paused give the
-    mode.
+    mode. Your kept export is current if it has the fingerprint in export-fingerprint.
   params:
     format:
       type: string
@@ -946,8 +946,14 @@ export-credentials:
   x-help: |
     Put the client CA, the passphrases, the remotes with their credentials, and the options into a
     Juju secret, which gives full access to this cluster and its backups. Leader only. From now on,
-    this cluster stops if an application is promoted with that secret. Returns secret-id, folder and
-    copy.cmd, which saves the secret to the file that you must keep.
+    this cluster stops if an application is promoted with that secret. Returns secret-id, folder,
+    fingerprint, any warning, and copy.cmd, which saves the secret to the file that you must keep.
+  params:
+    saved:
+      type: string
+      description: |
+        The fingerprint in the file that you have saved. Nothing is exported. The action fails if
+        that file is out of date. Otherwise the status stops asking you to save it.
   additionalProperties: false
 
 reinstate:

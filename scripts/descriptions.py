@@ -177,6 +177,10 @@ STATE_FILES = {
         "A random ID of this boot. The machine reboots if `restart reboot=true` has recorded it.",
         "The machine counts as rebooted.",
     ),
+    "/run/etcd-charm/export-fingerprint": (
+        "The fingerprint of a current export, for `health`.",
+        "`health` shows none until the next full reconcile.",
+    ),
     "/run/etcd-charm/reported-release": (
         "The release whose version `juju status` shows.",
         "The version is reported again.",

@@ -37,13 +37,16 @@ from etcd.release import tarball
 from etcd.server import exit_reason, service
 from etcd.storage import bbolt, bbolt_writer, wal, wal_tail
 from etcd.storage.bbolt import FormatError
+from hook.standby import export_file
+from hook.standby.export import Export
+from hook.standby.export_file import ExportTextError
 from machine import processes, untrusted
 from machine.untrusted import InputError
 from relations import certificates, s3
 from relations.peer import goal_state, schema
 from relations.peer.relation import Peers
 from relations.peer.schema import PeerError
-from support import keeper_config, snapshot_archives, watch_messages
+from support import keeper_config, kept_text, snapshot_archives, watch_messages
 from tls import certificate, old_credentials
 from tls.ca import CA, Pair
 from tls.generation_uri import GenerationId
@@ -517,11 +520,33 @@ def _read_archive(raw: bytes, folder: pathlib.Path) -> None:
     assert found.name.isprintable()
 
 
+def _exports() -> list[bytes]:
+    """Return exports in both formats, as people keep them."""
+    samples = SEEDS.parents[1] / "unit" / "hook" / "standby_samples"
+    texts = [(samples / f"export-{release}.txt").read_text() for release in ("2.1", "2.2")]
+    return [change(text).encode() for text in texts for change in kept_text.CHANGES.values()]
+
+
+def _read_export(raw: bytes, _: pathlib.Path) -> None:
+    found = Export.from_text(kept_text.through_juju(raw))
+    assert Export.from_text(found.to_text()) == found
+
+
+def _export_contents() -> list[bytes]:
+    return [export_file.read(_text(each)) for each in _exports()[-1:]]
+
+
+def _read_export_content(raw: bytes, _: pathlib.Path) -> None:
+    assert Export.from_text(export_file.write(raw)).primary.to_json()
+
+
 TARGETS = {
     "manifest": Target(_read_manifest, _manifests, (ValueError,)),
     "owner": Target(_read_owner, _owners, (ValueError,)),
     "pin": Target(_read_pin, _pins, (ValueError,)),
     "keys": Target(_read_keys, _keys, (ValueError,)),
+    "export": Target(_read_export, _exports, (ExportTextError,)),
+    "export, unpacked": Target(_read_export_content, _export_contents, (ExportTextError,)),
     "listing": Target(_read_listing, _listings, (RemoteError,)),
     "rclone errors": Target(_read_rclone_errors, _rclone_errors),
     "compressed backup": Target(_read_packed, _packed, (RemoteError,)),

@@ -17,6 +17,7 @@ from etcd.admin import peer_port
 from hook import unit_status
 from hook.context import config_rollout, local_state, repair_log
 from hook.lifecycle import install, machine_owner
+from hook.standby import kept_export
 from machine import libraries
 from support import state_files
 
@@ -37,7 +38,7 @@ def _own_machine(
     monkeypatch: pytest.MonkeyPatch, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
     folder = tmp_path_factory.getbasetemp()
-    emptied = unit_status.FILE, repair_log.FILE, config_rollout.CONVERTED
+    emptied = unit_status.FILE, repair_log.FILE, config_rollout.CONVERTED, kept_export.FINGERPRINT
     kept = keeper_files.REASON, local_state.MISSING_MOUNT_FILE
     state_files.redirect(monkeypatch, folder, *emptied, *kept)
     for file in emptied:

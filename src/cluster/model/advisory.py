@@ -34,11 +34,11 @@ class Topic(enum.Enum):
     FAILED_RESTORE = "failed-restore"
     REPAIR = "repair"
     FAILED_UPGRADE = "failed-upgrade"
+    EXPORT = "export"
     SLOW_DISK = "slow-disk"
     CRASHES = "crashes"
     DATA_IN_MEMORY = "data-in-memory"
     LOW_MEMORY = "low-memory"
-    EXPORT = "export"
     WEAK_PASSPHRASE = "weak-passphrase"  # noqa: S105
     NO_SNAPSHOTS = "no-snapshots"
     SKIPPED_DEFRAG = "skipped-defrag"

@@ -33,6 +33,7 @@ from etcd.release import staging
 from etcd.server import host as etcd_host
 from hook import advisories, unit_status
 from hook.context import repair_log
+from hook.standby import kept_export
 from hook.standby import unit as standby_unit
 from tls import certificate
 from values import durations, juju_run
@@ -220,6 +221,8 @@ def _describe_backups(
     found = {"backups": "\n".join(filter(None, lines))}
     if remote := _describe_remotes():
         found["remote"] = remote
+    if fingerprint := kept_export.FINGERPRINT.read():
+        found["export-fingerprint"] = fingerprint
     if local:
         found["local-snapshots"] = local
     return found

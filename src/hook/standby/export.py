@@ -1,15 +1,13 @@
 """The export: all that a new application needs to take the place of this one.
 
 That application is a standby until it is promoted. With the export it finds and decrypts the
-primary's backups, verifies them, and serves the primary's clients.
+primary's backups, verifies them, and serves the primary's clients. `export_file` has its text.
 """
 
 from __future__ import annotations
 
-import base64
+import contextlib
 import hashlib
-import re
-import zlib
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -26,24 +24,26 @@ from hook.access import record as access_record
 from hook.backups.remotes import Remotes
 from hook.certificates import old_ca, operator_clients
 from hook.context import inheritance
+from hook.standby import export_file
 from relations import option_secrets
 from tls import issued
 from values.options import Raw, Value
 
 if TYPE_CHECKING:
+    from collections.abc import Iterable
+
     from hook.context.unit import Node
 
 OPTION = "standby-of"
 SECRET = "export"  # noqa: S105 - the label of the primary's secret
 OLD_SECRET = "standby-export"  # noqa: S105
 """Its label up to release 2.0. Others may have been granted that, so it never gets `remotes`."""
-_TEXT = re.compile(r"etcd-export-[12]:([A-Za-z0-9_=-]+)")
-_MAX_BYTES = 16 << 20
-MAX_LENGTH = 5000
-"""The most characters in an export.
+FILE = "etcd-export.txt"
+MAX_LENGTH = 4800
+"""The most characters in an export without its head.
 
 Juju before 3.6.9 limits a secret's value to 8 KiB. That must hold the Base64 form of the
-export, and of the text that `juju show-secret` prints around it.
+export with its head, and of the text that `juju show-secret` prints around it.
 """
 
 
@@ -137,7 +137,7 @@ class Export(records.Redacted, frozen=True):
     def bounded(self) -> Export:
         """Return the export without the parts that can grow, if it is longer than `MAX_LENGTH`.
 
-        They are kept while they fit, for a standby whose charm reads no updates.
+        They are kept while they fit, in case the update on the remote is lost.
         """
         if len(self.to_text()) <= MAX_LENGTH:
             return self
@@ -145,25 +145,19 @@ class Export(records.Redacted, frozen=True):
             self, issued="", revoked="", passwords={}, released={}, old_ca={}, partial=True
         )
 
-    def to_text(self) -> str:
-        """Return the export as one word, which survives being copied through YAML or JSON."""
-        packed = zlib.compress(msgspec.json.encode(self, order="sorted"))
-        version = 2 if self.partial else 1  # A charm that reads no updates must reject it.
-        return f"etcd-export-{version}:{base64.urlsafe_b64encode(packed).decode()}"
+    def to_text(self, head: Iterable[tuple[str, str]] = ()) -> str:
+        """Return the text that the operator keeps; see `export_file.write`."""
+        return export_file.write(msgspec.json.encode(self, order="sorted"), head)
 
     @classmethod
     def from_text(cls, text: str) -> Export:
-        """Find the output of `to_text` in a text. Raise ValueError if it is missing or damaged."""
-        if (found := _TEXT.search(text)) is None:
-            raise ValueError("it holds no export")
-        unpacker = zlib.decompressobj()
-        try:
-            content = unpacker.decompress(base64.urlsafe_b64decode(found[1]), _MAX_BYTES)
-            if unpacker.eof:
-                return msgspec.json.decode(content, type=cls)
-        except (ValueError, zlib.error, msgspec.DecodeError, RecursionError, RemoteError):
-            pass  # The error's text could quote a secret.
-        raise ValueError("its export is incomplete or damaged")
+        """Find the export of any release in a text. Raise ValueError with the cause of failure."""
+        content = export_file.read(text)
+        with contextlib.suppress(ValueError, msgspec.DecodeError, RecursionError, RemoteError):
+            return msgspec.json.decode(content, type=cls)  # An error's text could quote a secret.
+        raise export_file.ExportTextError(
+            "its export is intact, but this charm cannot use it. It may need a later release"
+        )
 
 
 def build(model: ops.Model, node: Node, folder: str) -> Export:
@@ -206,8 +200,9 @@ def read(model: ops.Model, node: Node) -> Export:
     try:
         found = Export.from_text("\n".join(content.values()))
     except ValueError as error:
+        update = f"juju update-secret {uri} export#file={FILE}"
         raise ExportError(
-            f"the secret in {OPTION} is unusable: {error}. Run export-credentials on the primary"
+            f"the secret in {OPTION} is unusable: {error}. With a good copy, run `{update}`"
         ) from error
     if followed not in ("", found.folder):
         raise ExportError(

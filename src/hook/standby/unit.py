@@ -12,6 +12,7 @@ from backup.standby import status as standby_status
 from backup.standby.status import StandbyStatus
 from hook.backups.manager import EXPORT_KEY, BackupProblem
 from hook.context import inheritance
+from hook.standby import kept_export
 from machine import files
 
 if TYPE_CHECKING:
@@ -49,14 +50,18 @@ def configure(model: ops.Model, node: PreparedNode, backups: Backups) -> BackupP
 
 
 def check_export(model: ops.Model, node: Node, backups: Backups) -> None:
-    """On the leader of a primary, publish what the operator's export lacks.
+    """Store the export's current fingerprint. The leader first publishes what the export lacks.
 
     Call this after a new remote has been tested. One that is refused needs no new export.
+
+    Raises:
+        OSError: a file cannot be written.
     """
     if _leads_primary(node) and not backups.refusal:
         from hook.standby import publishing
 
         publishing.check_export(model, node, backups.folder, publishing.read_remotes(backups))
+    kept_export.store_fingerprint(node)
 
 
 def _leads_primary(node: Node) -> bool:

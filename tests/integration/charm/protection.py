@@ -50,8 +50,10 @@ def await_advisory(cluster: Cluster, words: str, *, is_shown: bool = True) -> No
 
 def save_export(cluster: Cluster) -> dict[str, str]:
     """Run `export-credentials`, and return the content for a secret in `standby-of`."""
-    secret = cluster.run("export-credentials").results["secret-id"]
-    return {"export": cluster.juju.cli("show-secret", secret, "--reveal")}
+    results = cluster.run("export-credentials").results
+    shown = cluster.juju.cli("show-secret", results["secret-id"], "--reveal")
+    cluster.run("export-credentials", saved=results["fingerprint"])
+    return {"export": shown}
 
 
 def list_backups(cluster: Cluster) -> list[dict]:

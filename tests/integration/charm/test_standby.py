@@ -119,7 +119,7 @@ def test_standby_proves_itself_and_serves_nobody(sites: Sites):
     assert "promote" in sites.standby.refusal("restore", backup_id="latest")
     assert not re.search(OWN_FOLDER, sites.stored_files())
     for juju in (sites.primary.juju, sites.standby.juju):
-        assert "etcd-export-1:" not in juju.debug_log()
+        assert "D6FQQAAA" not in juju.debug_log()
 
 
 def test_promote_preview_says_what_is_lost(sites: Sites):

@@ -1,6 +1,7 @@
 """One kept file brings a cluster back, with the manual's own commands.
 
 The same file serves a drill and the recovery from an attack. Its successor serves a total loss.
+The first has been through mail by then, and the second through an editor on Windows.
 """
 
 import contextlib
@@ -14,7 +15,7 @@ import pytest
 from cluster_under_test import Cluster, eventually
 from reader import DOCS, Shell, follow, read_blocks
 
-from support import minio, monitoring
+from support import kept_text, minio, monitoring
 
 pytestmark = [pytest.mark.slow, pytest.mark.minijuju, pytest.mark.timeout(3000)]
 
@@ -75,12 +76,23 @@ def set_up_backups(store: minio.MinIO, cluster: Cluster, shell: Shell) -> None:
     follow(BACKUPS, shell, cluster, "5. Save the export")
 
 
+def is_current(cluster: Cluster, shell: Shell) -> bool:
+    """Compare the head of the kept file with `health`, as an operator does by eye."""
+    shown = cluster.run("health").results["export-fingerprint"]
+    assert f"export-fingerprint: {shown}" in cluster.shell(cluster.leader(), "etcd-admin health")
+    return f"\nFingerprint: {shown}\n" in (shell.home / KEPT).read_text()
+
+
 def change_passphrase(store: minio.MinIO, cluster: Cluster, shell: Shell) -> None:
     follow(ENCRYPT, shell, cluster, "Change the passphrase")
     cluster.says("etcd/0", "the export lacks the new passphrase")
     eventually(lambda: any(each["size"] > 32 << 20 for each in store.versions()), 240, every=5)
+    assert not is_current(cluster, shell)
+    cluster.run("export-credentials")
+    cluster.says("etcd/0", "the new export is not saved yet")
     follow(BACKUPS, shell, cluster, "5. Save the export")
     eventually(lambda: "export" not in cluster.units()["etcd/0"].workload_status.message)
+    assert is_current(cluster, shell)
 
 
 def run_drill(store: minio.MinIO, cluster: Cluster, shell: Shell, client) -> None:
@@ -131,7 +143,8 @@ def test_one_file_survives_a_drill_an_attack_and_a_total_loss(juju_model, etcd_c
         (disable,) = re.findall(r"`(mc admin user disable .*)`", (DOCS / PROTECT).read_text())
         store.run(disable, stolen="first")
 
-    shutil.copy(tmp_path / "first" / KEPT, tmp_path / "second")
+    mailed = kept_text.mail((tmp_path / "first" / KEPT).read_text(), "quoted-printable")
+    (tmp_path / "second" / KEPT).write_text(kept_text.CHANGES["quoted twice"](mailed))
     with site(juju_model, store, tmp_path / "second", etcd_charm) as (cluster, shell):
         (shell.home / "rclone.conf").write_text(store.create_key("second"))
         follow(PROTECT, shell, cluster, "2. Find the last good time")
@@ -161,7 +174,8 @@ def test_one_file_survives_a_drill_an_attack_and_a_total_loss(juju_model, etcd_c
         cluster.juju.remove_application("etcd", destroy_storage=True, force=True)
         eventually(lambda: not cluster.juju.status().apps, 300)
         shell.run("for each in remote passphrase export; do juju remove-secret etcd-$each; done")
-        shutil.copy(tmp_path / "second" / KEPT, tmp_path / "third")
+        saved = (tmp_path / "second" / KEPT).read_text()
+        (tmp_path / "third" / KEPT).write_text(saved, encoding="utf-8-sig", newline="\r\n")
         recover_total_loss(cluster, Shell(cluster.juju, tmp_path / "third", etcd_charm), client)
 
 

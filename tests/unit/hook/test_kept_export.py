@@ -2,21 +2,28 @@
 
 from __future__ import annotations
 
+import json
 import pathlib
 import random
+import re
+import subprocess
 import types
 
+import msgspec
 import ops
 import pytest
 import yaml
 
 from backup import keeper_files
+from backup.catalog import signing
 from backup.remote import selection, settings
 from backup.remote.selection import Choice, RemoteState
 from backup.standby import updates
 from backup.standby.status import StandbyStatus
+from cluster.model import advisory
 from cluster.model.advisory import Advisory, Topic
 from cluster.model.generation import Generation, Source
+from commands.framework.action_base import ActionError
 from commands.roles import export_credentials
 from hook import advisories
 from hook.backups import remotes
@@ -28,7 +35,7 @@ from hook.standby import export as exports
 from hook.standby import export_updates, inheriting, kept_export, publishing
 from hook.standby import unit as standby_unit
 from hook.standby.export import Export
-from support import standby_app, state_files
+from support import kept_text, standby_app, state_files
 from support.any_record import replace
 from tls.ca import CA
 
@@ -79,9 +86,9 @@ class Site(standby_app.Application):
 
     def save(self) -> Export:
         current = self.current()
-        kept_export.record(
-            self.peers, kept_export.ExportContents.from_export(current, self.remotes)
-        )
+        contents = kept_export.ExportContents.from_export(current, self.remotes)
+        self.saved = kept_export.record(self.peers, contents)
+        assert kept_export.record_saved(self.peers, contents, self.saved)
         return Export.from_text(replace(current, remotes=self.remotes).bounded().to_text())
 
     def advice(self) -> str:
@@ -89,6 +96,12 @@ class Site(standby_app.Application):
         if self.peers.state().get(kept_export.CONTENTS_KEY):
             publishing.check_export(self.model, self.node, standby_app.FOLDER, self.remotes)
         return kept_export.advise(self.node).message
+
+    def show_fingerprint(self) -> str:
+        """Return the fingerprint that `health` shows after the next hook."""
+        self.advice()
+        kept_export.store_fingerprint(self.node)
+        return kept_export.FINGERPRINT.read()
 
     def list_inherited_advice(self) -> list[Advisory]:
         keeper_files.update(keeper_files.SECRETS, remote=self.first.settings)
@@ -276,16 +289,17 @@ def test_secrets_stay_out_of_updates_and_databags(primary, heir):
 def test_outdated_export_is_reported_until_the_next(primary, changes, named):
     assert "no export" in primary.advice()
     primary.save()
-    assert primary.advice() == ""
+    assert (primary.advice(), primary.show_fingerprint()) == ("", primary.saved)
     assert f"lacks the new {named}" in primary.configure(PRODUCTION | changes).advice()
+    assert (current := primary.show_fingerprint()) not in ("", primary.saved)
     primary.save()
-    assert primary.advice() == ""
+    assert (primary.advice(), primary.show_fingerprint(), primary.saved) == ("", current, current)
 
 
 def test_new_client_ca_outdates_the_export(primary, tmp_path):
     primary.save()
     primary.peers.replace_authorities(Site(tmp_path / "other").peers.authorities())
-    assert "client CA" in primary.advice()
+    assert "client CA" in primary.advice() and primary.show_fingerprint() != primary.saved
 
 
 def test_ordinary_changes_need_no_export(primary):
@@ -293,6 +307,52 @@ def test_ordinary_changes_need_no_export(primary):
     primary.issue("shop")
     changes = {"backup-bandwidth": 100, "quota-backend-bytes": 1 << 35, "client-address": ""}
     assert primary.configure(PRODUCTION | changes).advice() == ""
+
+
+def test_fingerprint_stays_while_the_export_lacks_nothing(primary):
+    secret = {"passphrase": PASSPHRASE, "previous": "an earlier passphrase"}
+    primary.configure(PRODUCTION | {"backup-passphrase": secret}).save()
+    first = primary.saved
+    primary.issue("shop")
+    assert primary.configure(PRODUCTION | {"log-level": "debug"}).show_fingerprint() == first
+    primary.save()
+    assert primary.saved == first
+
+
+def test_fingerprint_of_an_outdated_export_never_returns(primary):
+    """The second export has the first one's fingerprint, but would bring an option back."""
+    primary.save()
+    primary.configure(PRODUCTION | {"log-level": "debug"}).save()
+    assert primary.configure(PRODUCTION).show_fingerprint() != primary.saved
+
+
+def test_other_cluster_has_another_fingerprint(primary, tmp_path):
+    other = Site(tmp_path / "other").configure(PRODUCTION)
+    primary.save(), other.save()
+    assert primary.saved != other.saved
+
+
+def test_fingerprint_is_hidden_without_a_remote(primary):
+    primary.save()
+    assert primary.show_fingerprint()
+    keeper_files.update(keeper_files.SECRETS, remote=None)
+    kept_export.store_fingerprint(primary.node)
+    assert not kept_export.FINGERPRINT.read()
+
+
+def test_export_of_release_2_1_counts_as_saved(primary):
+    contents = kept_export.ExportContents.from_export(primary.current(), primary.remotes)
+    stored = msgspec.to_builtins(contents)
+    del stored["fingerprint"]
+    primary.peers.set_state(kept_export.CONTENTS_KEY, json.dumps(stored))
+    assert (primary.advice(), primary.show_fingerprint()) == ("", "")
+    assert not kept_export.record_saved(primary.peers, contents, "-")
+
+
+def test_slow_disk_does_not_hide_an_outdated_export(primary):
+    primary.advice()
+    found = [Advisory(Topic.SLOW_DISK, "slow disk"), kept_export.advise(primary.node)]
+    assert "save the file" in advisory.add_to_status("Healthy", found, "etcd/0", active=True)
 
 
 def test_only_off_stops_encrypting(tmp_path):
@@ -308,7 +368,7 @@ def run_action(primary, monkeypatch):
     """Return a function that runs `export-credentials`, and returns its results."""
     monkeypatch.setattr(fast_path, "reconcile_soon", lambda _: None)
 
-    def run(juju: str = "3.6.14") -> dict:
+    def run(juju: str = "3.6.14", **params: str) -> dict:
         backups = Backups(primary.node, primary.first, standby_app.FOLDER, primary.second)
         info = types.SimpleNamespace(id="secret:abc")
         model = types.SimpleNamespace(
@@ -317,9 +377,103 @@ def run_action(primary, monkeypatch):
         )
         charm = types.SimpleNamespace(model=model, build_backups=lambda _: backups)
         host = types.SimpleNamespace(require_leader=lambda: None, node=primary.node, charm=charm)
-        return export_credentials._export_credentials(host)
+        return export_credentials._export_credentials(host, **params)
 
     return run
+
+
+def test_advisory_lasts_until_the_export_is_saved(primary, run_action):
+    first = run_action()["fingerprint"]
+    assert run_action()["fingerprint"] == first and "not saved" in primary.advice()
+    run_action(saved=f" {first.upper().replace('-', ' ')}\r")
+    run_action()
+    assert primary.advice() == ""
+
+    primary.configure(PRODUCTION | {"backup-passphrase": {"passphrase": "a new passphrase"}})
+    for typed in (first, primary.show_fingerprint()):  # No file can have the second one yet.
+        with pytest.raises(ActionError):
+            run_action(saved=typed)
+    second = run_action()["fingerprint"]
+    with pytest.raises(ActionError):
+        run_action(saved=first)
+    assert "not saved" in primary.advice()
+    run_action(saved=second)
+    assert primary.advice() == ""
+
+
+def test_head_says_what_the_export_is(primary, run_action):
+    results = run_action()
+    head = primary.secrets[exports.SECRET]["export"].partition("\n\n")[0]
+    fields = dict(line.split(": ") for line in head.splitlines()[1:])
+    assert fields["Cluster"] == "etcd in the model prod" and fields["Date"].startswith("20")
+    assert fields["Fingerprint"] == results["fingerprint"] == primary.show_fingerprint()
+    assert "warning" not in results
+
+
+def test_files_of_the_remotes_must_be_kept_too(primary, run_action):
+    unused = "[unused]\ntype = sftp\nkey_file = /root/unused\n"
+    config = f"{STORE.format('a')}{FAR}key_file = /root/far\nmd5sum_command = /bin/md5\n{unused}"
+    primary.configure(PRODUCTION | {"rclone-config": {"rclone-conf": config}})
+    for text in (run_action()["warning"], primary.secrets[exports.SECRET]["export"]):
+        assert re.findall(r"the file (/[\w/]+)", text) == ["/root/far"]
+
+
+def test_export_without_signing_keys_is_refused(primary, run_action):
+    run_action()
+    good = primary.secrets[exports.SECRET]
+    del primary.secrets[signing.SECRET]
+    with pytest.raises(ActionError):
+        run_action()
+    assert primary.secrets[exports.SECRET] is good
+
+
+def read_saving_commands(page: str) -> str:
+    blocks = re.findall(r"(?s)```bash\n(.*?)```", (CONFIG.parent / "docs" / page).read_text())
+    return next(each for each in blocks if "export-credentials" in each)
+
+
+@pytest.mark.parametrize("page", ["", "how-to/backups.md", "how-to/standby.md"])
+@pytest.mark.parametrize("answer", ["whole", "backend error", "cut off", "failure"])
+def test_only_a_whole_export_replaces_the_file(primary, run_action, tmp_path, page, answer):
+    """The page "" stands for the commands in the action's result."""
+    results = run_action()
+    text = primary.secrets[exports.SECRET]["export"]
+    shown = {
+        "whole": kept_text.show_secret(text),
+        "backend error": "abc:\n  revision: 2\n  error: vault is sealed\n",
+        "cut off": kept_text.show_secret(text)[:-200],
+        "failure": "",
+    }[answer]
+    (tmp_path / "shown").write_text(shown)
+    juju = """juju() {
+      case "$*" in
+        show-secret*) cat shown; test -s shown;;
+        *saved=*) echo "$*";;
+        *) printf 'secret-id: abc\\nwarning: a file\\n';;
+      esac
+    }
+    """
+    kept = tmp_path / exports.FILE
+    kept.write_text(before := "Fingerprint: earlier\n")
+    commands = read_saving_commands(page) if page else results["copy"]["cmd"]
+    done = subprocess.run(
+        ["sh", "-c", juju + commands], cwd=tmp_path, text=True, capture_output=True, check=True
+    )
+    assert not page or "warning: a file" in done.stderr
+    if answer == "whole":
+        assert (kept.read_text(), kept.stat().st_mode & 0o777) == (text, 0o600)
+        assert done.stdout.endswith(f"saved={results['fingerprint']}\n")
+    else:
+        assert kept.read_text() == before and done.stdout.endswith("saved=earlier\n")
+
+
+def test_recipe_of_the_manual_reads_an_export(primary, run_action, tmp_path):
+    run_action()
+    text = (CONFIG.parent / "docs/how-to/encrypt-backups.md").read_text()
+    (recipe,) = re.findall(r"(?m)^.*b32decode.*$", text)
+    (tmp_path / exports.FILE).write_text(primary.secrets[exports.SECRET]["export"], newline="\r\n")
+    printed = json.loads(subprocess.check_output(["sh", "-c", recipe], cwd=tmp_path))
+    assert printed["remotes"]["passphrases"]["texts"][0][1] == PASSPHRASE
 
 
 def test_secret_of_an_earlier_release_gains_no_remotes(primary, run_action):

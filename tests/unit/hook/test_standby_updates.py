@@ -5,7 +5,6 @@
 
 from __future__ import annotations
 
-import base64
 import pathlib
 import secrets
 import time
@@ -155,7 +154,6 @@ def test_largest_export_fits_in_a_juju_secret(primary):
     current = replace(current, keys=aged(current.keys, 20))
     export, update = current.bounded(), export_updates.to_update(current)
     assert len(export.to_text()) <= exports.MAX_LENGTH
-    assert len(base64.b64encode(bytes(exports.MAX_LENGTH + 1000))) < 8192
     assert export.primary.lacks_update(None)
     assert not export.primary.updated(update).lacks_update(None)
     assert export_updates.apply_update(export, update) == current
@@ -182,9 +180,3 @@ def test_number_from_a_fast_clock_does_not_freeze_updates(primary):
     ahead = replace(current, sequence=current.sequence + 10**6)
     assert updates.supersedes(current, ahead)
     assert not updates.supersedes(replace(ahead, sequence=ahead.sequence - 1), ahead)
-
-
-def test_released_standby_finds_no_partial_export():
-    partial = replace(RELEASED, partial=True)
-    assert "etcd-export-1:" not in partial.to_text()
-    assert Export.from_text(partial.to_text()) == partial
