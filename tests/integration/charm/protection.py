@@ -52,7 +52,8 @@ def save_export(cluster: Cluster) -> dict[str, str]:
     """Run `export-credentials`, and return the content for a secret in `standby-of`."""
     results = cluster.run("export-credentials").results
     shown = cluster.juju.cli("show-secret", results["secret-id"], "--reveal")
-    cluster.run("export-credentials", saved=results["fingerprint"])
+    if "fingerprint" in results:  # Releases up to 2.1 have none.
+        cluster.run("export-credentials", saved=results["fingerprint"])
     return {"export": shown}
 
 

@@ -86,11 +86,11 @@ def test_standby_follows_through_the_refresh(sites: Sites, etcd_charm):
     released_charms.refresh(sites.primary, etcd_charm)
     sites.await_standby("/primary-refreshed")
     await_advisory(sites.primary, "the export is from an earlier release")
+    released_charms.start_refresh(sites.standby, etcd_charm)  # Only then can it read a new export.
+    sites.await_standby("/standby-refreshed")
     sites.renew_export()
     await_advisory(sites.primary, "export-credentials", is_shown=False)
     sites.await_standby("/export-renewed")
-    released_charms.start_refresh(sites.standby, etcd_charm)
-    sites.await_standby("/standby-refreshed")
 
 
 def test_mistakes_in_a_pause_do_not_outdate_the_export(sites: Sites):
