@@ -5,8 +5,8 @@ import textwrap
 from typing import TYPE_CHECKING
 
 from benchmarks import ROOT
-from benchmarks.report import client_table, plot, results
-from benchmarks.support import figures
+from benchmarks.report import client_table, plot, results, serving_table
+from benchmarks.support import figures, serving_cases
 from benchmarks.support.figures import format_amount
 
 if TYPE_CHECKING:
@@ -20,11 +20,12 @@ DOCS = ROOT / "docs"
 PAGE = "reference/performance.md"
 METHOD_PAGE = "contributing/benchmarks.md"
 _CLIENTS = ("clients-small", "clients-medium", "busy-hour", "defrag", "idle-keepers")
+_SERVING = "serving"
 PUBLISHED = (
     *_CLIENTS,
     *("many-keys", "usage-undelete", "backup-restore", "verified-backup", "verify"),
     *("keeper-memory", "remote-traffic", "restore", "restore-keys", "restore-s3", "hook-cost"),
-    *("first-demo", "questions"),
+    *("first-demo", "questions", _SERVING),
 )
 """The benchmarks that help to choose or size a cluster. The others only print their figures."""
 _SIZING = (50_000, 500_000, 2_000_000)  # numbers of keys
@@ -64,6 +65,42 @@ queue for the CPU. These two rows vary widely between runs.
 Leave 30% of the CPU time free, because two members carry the load while the third is away.
 Otherwise `defrag` can fail requests and lose leases. Short leases also need a fast disk, because
 each renewal waits for the raft leader to apply its log.
+"""
+_SERVING_NOTES = """\
+The CPU time is that of all members for one operation, as the geometric mean of puts, transactions,
+gets and watch events. Each ratio compares the charm with the same etcd under another project's
+settings, so lower is better. In brackets are the lowest and the highest of five rounds. A bold
+figure misses its goal. [Benchmarks](../contributing/benchmarks.md#serving) has each workload, also
+through kube-apiserver.
+
+On a shared machine, etcd has ten times the usual CPU and disk weight. It competes with all other
+services together, which include Juju's hooks, and with each group of users, containers or pods.
+The disk weight needs the BFQ scheduler or `io.cost`.
+"""
+_SERVING_METHOD = """\
+`serving` deploys the charm, and starts the same binary on the same machines with the flags of
+kubeadm, and then with those of k3s, which has two ports. The clusters take turns, and every second
+pair of rounds has the opposite order. A ratio is the median of five pairs, with the lowest and the
+highest in brackets. The charm's CPU time includes its keepers. The goals are at most 1 for each
+workload with the defaults. With `http-port`, they are a mean of 0.5 for one member, and 0.67 for
+three.
+
+etcd's Go client sends 64 requests at once, as fast as it can, over four connections to each
+member. A transaction compares a key's revision and writes the key. Gets are linearizable. Eight
+clients list 512 keys. 50 watchers each have their own stream, and their events include the cost of
+the writes. Eight clients create, update, read and delete ConfigMaps through a real kube-apiserver,
+which needs micromamba. Memory is a member's largest private memory at the end of a round.
+"""
+_SERVING_CAUSES = """\
+With one port, gRPC runs inside Go's general HTTP/2 server, which is most of the difference. With
+two, system calls take about a fifth of the CPU time, and garbage collection a tenth. Three members
+gain less, because the traffic between them and each member's writes do not change.
+
+No other tuning is applied, because none rose above the noise. On one member with two ports,
+profile-guided optimisation measured 0.97 to 1.01 times the CPU time, and `GOGC=130` 0.97 to 0.99.
+`GOGC=150` took over a quarter more memory. `GOMAXPROCS=1` saved 4 to 7%, but limits etcd to one
+core. The charm's histogram of request times measured 0.98 to 1.05, and two identical servers 0.99
+to 1.05. These are medians of eight rounds in which both servers ran at once.
 """
 _SIZING_NOTES = """\
 The data is like that of Kubernetes, with objects of 1 to 4 KiB. To measure your own hardware, run
@@ -210,6 +247,7 @@ def render(recorded: Sequence[Result]) -> dict[str, str]:
         "## What clients see",
         *_client_tables(recorded),
         _wrap(_CLIENT_NOTES),
+        *_serving_summary(recorded),
         "## How long a restore takes",
         _caption(sizing),
         _table(_SIZING_HEAD, [_estimates(n, _by_keys(sizing, n)) for n in _RESTORE_ROWS]),
@@ -226,6 +264,7 @@ def render(recorded: Sequence[Result]) -> dict[str, str]:
         _wrap(_METHOD),
         "## Figures",
         *_figure_tables(recorded),
+        *_serving_tables(recorded),
         "## Where the time goes",
         _wrap(_CAUSES),
     ]
@@ -333,10 +372,27 @@ def _client_tables(recorded: Sequence[Result]) -> Iterator[str]:
             )
 
 
+def _serving_summary(recorded: Sequence[Result]) -> Iterator[str]:
+    if run := [result for result in recorded if result.benchmark == _SERVING]:
+        yield from ("## What a request costs", _caption(run))
+        yield _table(*serving_table.summarize({r.figure.name: r.figure for r in run}))
+        yield _wrap(_SERVING_NOTES)
+
+
+def _serving_tables(recorded: Sequence[Result]) -> Iterator[str]:
+    if run := [result for result in recorded if result.benchmark == _SERVING]:
+        yield from ("## Serving", _wrap(_SERVING_METHOD), _caption(run))
+        by_name = {result.figure.name: result.figure for result in run}
+        for quantity in (serving_cases.CPU, serving_cases.P99):
+            for members in serving_cases.SIZES:
+                yield _table(*serving_table.list_workloads(by_name, quantity, members))
+        yield _wrap(_SERVING_CAUSES)
+
+
 def _figure_tables(recorded: Sequence[Result]) -> Iterator[str]:
     """Yield a table for each combination of command, hardware and date."""
     groups: dict[tuple[str, str, str], list[Figure]] = {}
-    for result in recorded:
+    for result in (each for each in recorded if each.benchmark != _SERVING):
         if not _is_in_sizing_table(result.figure) and not client_table.is_cell(result.figure):
             key = (result.command, result.hardware, result.date)
             groups.setdefault(key, []).append(result.figure)

@@ -40,6 +40,7 @@ class Figure:
         against: what the baseline is.
         size: the database size in MiB, or 0 if it does not matter.
         keys: the number of keys, if the data set is defined by that instead.
+        spread: the lowest and the highest ratio of the single rounds, if there were several.
     """
 
     name: str
@@ -50,6 +51,7 @@ class Figure:
     against: str = "by hand"
     size: int = 0
     keys: int = 0
+    spread: tuple[float, float] | None = None
 
     @classmethod
     def expect_none(cls, name: str, count: float, unit: str) -> Figure:
@@ -93,6 +95,7 @@ class Figure:
             f"{self.title}: {format_amount(self.value, self.unit)}",
             self.describe_baseline() and f"against {self.describe_baseline()}",
             "" if self.ratio is None else f"ratio {self.ratio:.2f}",
+            "rounds {:.2f} to {:.2f}".format(*self.spread) if self.spread else "",
             self.describe_goal() and f"goal {self.describe_goal()}",
         )
         return ", ".join(filter(None, parts))

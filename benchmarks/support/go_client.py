@@ -76,10 +76,10 @@ class RunningClient:
 
 
 @functools.cache
-def build() -> pathlib.Path:
-    """Compile the client with the modules of the bundled etcd, and return its path."""
-    pins, program = releases.PINS / releases.DEFAULT, ROOT / "build" / "bench-client"
-    source = ROOT / "benchmarks" / "client" / "main.go"
+def build(name: str = "client") -> pathlib.Path:
+    """Compile a program of `benchmarks/` with the modules of the bundled etcd. Return its path."""
+    pins, program = releases.PINS / releases.DEFAULT, ROOT / "build" / f"bench-{name}"
+    source = ROOT / "benchmarks" / name / "main.go"
     arguments = ["build", *releases.GO_FLAGS, "-o", str(program), str(source)]
     releases.toolchain(pins, releases.host_cache()).run(arguments, pins)
     return program

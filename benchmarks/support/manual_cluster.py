@@ -7,7 +7,7 @@ import subprocess
 import tempfile
 from typing import TYPE_CHECKING
 
-from benchmarks.support import deployment
+from benchmarks.support import deployment, process_usage
 from benchmarks.support.figures import stopwatch
 from etcd.client.api import Client
 from tls import pem_files
@@ -31,12 +31,14 @@ class ManualCluster:
         cluster: the deployed application whose machines it shares.
         folder: the directory on the host with the CA and the certificates.
         addresses: the address of each unit.
+        flags: further flags for etcd.
         seconds: how long the bootstrap took.
     """
 
     cluster: Cluster
     folder: pathlib.Path
     addresses: dict[str, str]
+    flags: str = ""
     seconds: float = 0.0
 
     @property
@@ -95,7 +97,8 @@ class ManualCluster:
             "--property=Restart=always --property=RestartSec=3 "
             f"{_BINARIES}/etcd --name={name} --data-dir={_DATA} {tls} --initial-cluster={initial} "
             f"--listen-client-urls={client_url} --advertise-client-urls={client_url} "
-            f"--listen-peer-urls={peer_url} --initial-advertise-peer-urls={peer_url}",
+            f"--listen-peer-urls={peer_url} --initial-advertise-peer-urls={peer_url} "
+            f"{self.flags}",
         )
 
     def await_healthy(self) -> None:
@@ -108,17 +111,21 @@ class ManualCluster:
 
 
 @contextlib.contextmanager
-def bootstrap(cluster: Cluster, release: str = "/usr/local/lib/etcd") -> Iterator[ManualCluster]:
+def bootstrap(
+    cluster: Cluster, release: str = "/usr/local/lib/etcd", flags: str = ""
+) -> Iterator[ManualCluster]:
     """Create certificates, start the members and yield the healthy cluster. Remove it afterwards.
 
     Args:
         cluster: the application whose machines to use.
         release: the folder on those machines that holds the etcd binary.
+        flags: further flags for etcd.
     """
     units = list(cluster.units())
     cluster.everywhere(f"ln -sfn {release} {_BINARIES}")
     with tempfile.TemporaryDirectory() as name:
-        manual = ManualCluster(cluster, pathlib.Path(name), {u: cluster.address(u) for u in units})
+        addresses = {unit: cluster.address(unit) for unit in units}
+        manual = ManualCluster(cluster, pathlib.Path(name), addresses, flags)
         with stopwatch() as seconds:
             _create_certificates(manual.folder, manual.addresses)
             deployment.in_parallel(manual.start_member, units)
@@ -129,6 +136,11 @@ def bootstrap(cluster: Cluster, release: str = "/usr/local/lib/etcd") -> Iterato
         finally:
             remove = f"systemctl stop {SERVICE}; rm -rf {_DATA} {_BINARIES}"
             deployment.in_parallel(lambda unit: cluster.shell(unit, remove), units)
+
+
+def find_members() -> list[int]:
+    """Return the process IDs of the members, as the host sees them."""
+    return process_usage.find_etcd(f"--data-dir={_DATA}".encode())
 
 
 def _etcdctl(unit: str, endpoints: list[str]) -> str:

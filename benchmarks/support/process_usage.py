@@ -9,6 +9,7 @@ import os
 import pathlib
 import threading
 import time
+from collections.abc import Iterable
 
 from benchmarks.support.figures import MIB
 
@@ -81,11 +82,7 @@ class ProcessTable:
 
     def cpu_seconds(self) -> float:
         """Return the CPU time of all instances, including children that have exited."""
-        ticks = 0
-        for pid in (pid for tree in self.trees() for pid in tree):
-            with contextlib.suppress(OSError):
-                ticks += sum(map(int, _stat(pid)[11:15]))  # proc(5): utime, stime, cutime, cstime
-        return ticks / os.sysconf("SC_CLK_TCK")
+        return cpu_seconds(pid for tree in self.trees() for pid in tree)
 
 
 class PeakMemory(threading.Thread):
@@ -109,6 +106,31 @@ class PeakMemory(threading.Thread):
     def __exit__(self, *_: object) -> None:
         self._done.set()
         self.join()
+
+
+def find_etcd(*starts: bytes) -> list[int]:
+    """Return the IDs of the etcd servers that have an argument with one of these beginnings."""
+    found: list[int] = []
+    for path in pathlib.Path("/proc").glob("[0-9]*/cmdline"):
+        with contextlib.suppress(OSError):  # it has exited
+            program, *arguments = path.read_bytes().split(b"\0")
+            if program.endswith(b"/etcd") and any(each.startswith(starts) for each in arguments):
+                found.append(int(path.parent.name))
+    return found
+
+
+def cpu_seconds(pids: Iterable[int]) -> float:
+    """Return the CPU time of some processes, including children that have exited."""
+    ticks = 0
+    for pid in pids:
+        with contextlib.suppress(OSError):
+            ticks += sum(map(int, _stat(pid)[11:15]))  # proc(5): utime, stime, cutime, cstime
+    return ticks / os.sysconf("SC_CLK_TCK")
+
+
+def largest_mib(pids: Iterable[int]) -> float:
+    """Return the private memory of the largest of some processes, in MiB."""
+    return max(map(_private_bytes, pids)) / MIB
 
 
 def host_cpu_seconds() -> float:

@@ -47,6 +47,11 @@ SPLIT_PORTS_FROM = ((3, 5, 32), (3, 6, 13))
 
 Revocations and the hold of a restore depend on the CRL. All later minor versions apply it.
 """
+FAULTY_BUILDS = frozenset((
+    "3.5.37-bed4c7db4986", "3.6.18-b80e114dd66d",  # amd64
+    "3.5.37-0d33930a3de2", "3.6.18-67c1a3a020df",  # arm64
+))  # fmt: skip
+"""The releases in charm 2.1 that allow only 250 streams on a connection. Later builds do not."""
 
 MINORS: Mapping[MinorVersion, Minor] = {
     # Before 3.4.38, defragmenting while a member catches up can corrupt that member's copy. 3.5

@@ -23,7 +23,7 @@ secret_access_key = planted-secret-key
 @pytest.fixture(scope="module")
 def cluster(juju, etcd_charm) -> Cluster:
     """One unit with 24 MB of keys, a debug log, and a slow remote with credentials."""
-    options = {"log-level": "debug", "lease-checkpoints": True, "backup-interval": "1d"}
+    options = {"log-level": "debug", "backup-interval": "1d"}
     juju.deploy(etcd_charm, "etcd", to="zone=a", config=options)
     made = Cluster(juju).wait_healthy(1)
     secret = juju.add_secret("rclone", {"rclone-conf": RCLONE_CONFIG})
@@ -58,7 +58,7 @@ def test_usage_names_the_largest_prefix(cluster: Cluster):
     assert admin["quota"] == int(results["quota"]) == 8 << 30
 
 
-def test_lease_checkpoints_reach_etcd(cluster: Cluster):
+def test_new_cluster_has_lease_checkpoints(cluster: Cluster):
     config = cluster.shell(UNIT, "cat /etc/etcd/etcd.conf.yaml")
     assert "enable-lease-checkpoint: true" in config or "LeaseCheckpoint=true" in config
 

@@ -8,31 +8,14 @@ import long_copy
 import pytest
 import restore_faults
 from cluster_under_test import TLS, Cluster, eventually
+from http_port import HTTP_PORT, PORT, accepts, list_urls, serves_http
 
 from cluster.maintenance import blocking
 from etcd.client import https
 from etcd.client.api import Client
 from support.tls_probe import handshake
 
-PORT, HTTP_PORT = 2379, 2382
 MIB = 1 << 20
-CURL = f"curl -sSf -m 5 --cacert {TLS}/ca.pem --cert {TLS}/cert.pem --key {TLS}/key.pem"
-
-
-def list_urls(cluster: Cluster, port: int) -> list[str]:
-    return sorted(f"https://{cluster.address(unit)}:{port}" for unit in cluster.units())
-
-
-def serves_http(cluster: Cluster, unit: str, port: int) -> bool:
-    command = f'{CURL} -d \'{{"key": "a2V5"}}\' https://127.0.0.1:{port}/v3/kv/range'
-    return '"header"' in cluster.shell(unit, command, ok=False)
-
-
-def accepts(url: str, tls) -> bool:
-    try:
-        return bool(handshake(url, tls))
-    except OSError:
-        return False
 
 
 def await_open_ports(cluster: Cluster, *ports: int) -> None:
@@ -138,24 +121,3 @@ def test_http_port_is_followed_everywhere(juju, etcd_charm, tmp_path_factory):
     hide_member_for_defrag(cluster, tmp_path_factory.mktemp("filler"))
     reset_port(cluster)
     assert cluster.failed_hooks() == []
-
-
-def test_old_etcd_splits_its_ports_only_after_an_upgrade(juju, etcd_charm, tmp_path):
-    config = {"etcd-source": "package", "http-port": HTTP_PORT}
-    juju.deploy(etcd_charm, "etcd", config=config)
-    cluster = Cluster(juju).wait_healthy(1)
-    unit = cluster.leader()
-    assert serves_http(cluster, unit, PORT) and serves_http(cluster, unit, HTTP_PORT)
-    assert "http-port has no effect" in cluster.run("health").results["advisories"]
-    tls = behind_haproxy.tls_files(cluster.credentials(tmp_path, "stolen"))
-    urls = [*list_urls(cluster, PORT), *list_urls(cluster, HTTP_PORT)]
-    assert all(accepts(url, tls) for url in urls)
-    cluster.revoke("stolen")
-    assert not any(accepts(url, tls) for url in urls)
-
-    juju.config("etcd", {"etcd-source": "bundled", "upgrade-policy": "minor"})
-    eventually(lambda: cluster.run("upgrade", confirm=True), 120, 5)
-    eventually(
-        lambda: serves_http(cluster, unit, HTTP_PORT) > serves_http(cluster, unit, PORT), 300
-    )
-    eventually(lambda: not any(accepts(url, tls) for url in urls))

@@ -6,9 +6,9 @@ import pytest
 
 from cluster import plan
 from cluster.analysis import memory
-from cluster.model import advisory
+from cluster.model import advisory, versions
 from cluster.model.advisory import Advisory, Topic
-from unit.cluster.views import etcd, member, unit, view
+from unit.cluster.views import changed, etcd, member, unit, view
 
 MIB, GIB = 1 << 20, 1 << 30
 IDLE, CRASH = Advisory(Topic.NO_EFFECT, "idle"), Advisory(Topic.CRASHES, "crash", "Remedy")
@@ -37,6 +37,13 @@ def test_only_a_planned_size_of_two_is_pointed_out(members, planned, warned):
         view(units=tuple(map(unit, numbers)), etcd=etcd(0, *map(member, numbers)), planned=planned)
     )
     assert [each.topic for each in found.advisories] == [Topic.TWO_MEMBERS] * warned
+
+
+@pytest.mark.parametrize("release", [*sorted(versions.FAULTY_BUILDS), "3.6.18-0123456789ab"])
+def test_unit_with_a_faulty_build_is_named(release):
+    found = plan.plan(changed(view(), 1, release=release)).advisories
+    named = [each for each in found if each.topic is Topic.OUTDATED and "etcd/1" in each.message]
+    assert len(named) == (release in versions.FAULTY_BUILDS)
 
 
 @pytest.mark.parametrize(
