@@ -26,4 +26,4 @@ def prepare_start(data_root: pathlib.Path) -> str:
     """Run the script up to the start of etcd. Return the configuration file that etcd gets."""
     script = service.render_start_script().replace("exec ", "echo ")
     command = ["/bin/sh", "-c", script, "start.sh", data_root]
-    return subprocess.check_output(command, text=True, timeout=60).split()[-1]
+    return subprocess.check_output(command, text=True, timeout=60, umask=0o077).split()[-1]

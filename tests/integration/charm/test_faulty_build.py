@@ -17,7 +17,7 @@ def test_faulty_build_is_reported_until_it_is_replaced(juju, etcd_charm):
         return "faulty build" in cluster.run("health").results.get("advisories", "")
 
     def list_builds() -> set[str]:
-        return {folder.rpartition("/")[2] for folder in release.running(cluster).values()}
+        return {folder.rpartition("/etcd-")[2] for folder in release.running(cluster).values()}
 
     old = released_charms.pack(WITH_250_STREAMS, etcd_charm, own_build=True)
     juju.deploy(old, "etcd", num_units=3, config={"upgrade-policy": "none"})

@@ -83,7 +83,7 @@ def test_clients_get_load_balancer_address(cluster: Cluster, traffic: Traffic, t
 def test_requests_succeed_during_rolling_restart(cluster: Cluster, traffic: Traffic):
     before = cluster.everywhere(STARTED)
     with traffic.running():
-        cluster.juju.config("etcd", {"snapshot-count": 20000})
+        cluster.juju.config("etcd", {"http-port": 2382})  # The later tests keep it.
         for unit, started in before.items():
             eventually(lambda u=unit, s=started: cluster.shell(u, STARTED).strip() != s, every=3)
         cluster.wait_healthy(3)

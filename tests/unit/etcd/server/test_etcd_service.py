@@ -827,4 +827,5 @@ def test_ports_are_split_only_if_etcd_applies_the_crl(machine, version, splits):
     assert used.http == (http if splits else ())
     assert service.joins_ports() is not splits
     assert listening.read_running().http == http
+    assert listening.RUNNING.stat().st_mode & 0o004, "the keeper must be able to read it"
     assert not service.needs_restart()
