@@ -1,4 +1,4 @@
-"""Generate docs/differences.md from `minijuju.model.behaviour`."""
+"""Generate docs/differences.md and docs/awkward.md from `minijuju.model.behaviour`."""
 
 import pathlib
 import sys
@@ -11,19 +11,32 @@ DIFFERENCES = """\
 
 `scripts/pages.py` generates this page from `minijuju.model.behaviour`.
 
-## Juju 3.6 and Juju 4
+## Juju 3.6, 4.0 and 4.1
 
 minijuju behaves like Juju 3.6 by default. To get Juju 4 behaviour in all new models, run
-`minijuju bootstrap --agent-version 4.0`. For a single model, run
+`minijuju bootstrap --agent-version 4.0` or `4.1`. For a single model, run
 `minijuju add-model NAME --config agent-version=4.0`.
 
 As on a real Juju 4, `ssh` and `scp` then need `juju add-ssh-key "$(cat ~/.ssh/id_ed25519.pub)"`.
+
+What is "observed" was run on a real controller. All other sources were only read. Nothing was run
+on Juju 4.1: its column comes from its source code, and "as 4.0" means that no change was found.
 """
 
 LACKS = """\
 ## What Juju does that minijuju does not
 
 These are the known differences. If a difference has no test, the last column says why.
+"""
+
+AWKWARD = """\
+# The liberties of the awkward mode
+
+`scripts/pages.py` generates this page from `minijuju.model.behaviour`. The
+[README](../README.md#make-it-as-awkward-as-juju) says how to turn the mode on.
+
+Juju takes each of these liberties, but far less often. What is "observed" was run on a real
+controller. All other sources were only read.
 """
 
 
@@ -36,12 +49,31 @@ def differences() -> str:
         for row in behaviour.differences().values()
     ]
     lacking = [(lack.juju, lack.minijuju, _test(lack.test)) for lack in behaviour.LIMITATIONS]
-    first = _table(("Behaviour", "3.6", "4.0", "Source", "Test"), differing)
+    first = _table(("Behaviour", *behaviour.VERSIONS, "Source", "Test"), differing)
     second = _table(("Juju", "minijuju", "Test"), lacking)
     return f"{DIFFERENCES}\n{first}\n{LACKS}\n{second}"
 
 
-PAGES = {"differences.md": differences}
+def awkward() -> str:
+    """Return the text of awkward.md."""
+    from minijuju.model import behaviour
+
+    rows = [
+        (
+            f"`{liberty.name}`",
+            liberty.effect,
+            liberty.occasion,
+            f"{liberty.chance:.0%}",
+            "{:g} to {:g} s".format(*liberty.seconds) if any(liberty.seconds) else "none",
+            liberty.source,
+        )
+        for liberty in behaviour.LIBERTIES
+    ]
+    table = _table(("Liberty", "Effect", "Occasion", "Chance", "Delay", "Source"), rows)
+    return f"{AWKWARD}\n{table}"
+
+
+PAGES = {"differences.md": differences, "awkward.md": awkward}
 
 
 def _test(name: str) -> str:

@@ -1,4 +1,4 @@
-"""The differences between Juju 3.6 and Juju 4. Each test expects the result for its version.
+"""The differences between Juju 3.6, 4.0 and 4.1. Each test expects the result for its version.
 
 On minijuju, each test runs once per version. On Juju, it runs for the installed version.
 `minijuju.model.behaviour` lists the differences and their sources.
@@ -79,12 +79,8 @@ def test_hook_variables_depend_on_juju_version(
     prober: probers.Prober,
 ) -> None:
     there = set(prober.expect(f"{APP}/0", "install").env)
-    for name, other in behaviour.BEHAVIOURS.items():
-        variables = {variable for variable, _ in other.hook_variables}
-        if name == prober.behaviour.name:
-            assert variables <= there
-        else:
-            assert not variables & there
+    known = {name for each in behaviour.BEHAVIOURS.values() for name, _ in each.hook_variables}
+    assert there & known == set(dict(prober.behaviour.hook_variables))
 
 
 def test_leader_tools_depend_on_juju_version(prober: probers.Prober) -> None:

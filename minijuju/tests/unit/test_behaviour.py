@@ -28,8 +28,8 @@ def _tests() -> set[str]:
 def test_each_juju_version_difference_has_a_test() -> None:
     test_names = _tests()
     for name, row in behaviour.differences().items():
-        assert row.values[0] != row.values[1], name
-        assert row.labels[0] != row.labels[1], name
+        assert row.values[0] != row.values[1] or row.values[1] != row.values[2], name
+        assert (row.values[0] == row.values[1]) == (row.labels[0] == row.labels[1]), name
         assert row.test in test_names, name
         assert row.source, name
 
@@ -43,7 +43,8 @@ def test_each_limitation_has_a_test_or_reason() -> None:
 
 
 @pytest.mark.parametrize(
-    ("version", "name"), [("", "3.6"), ("3.6.14", "3.6"), ("4.0", "4.0"), ("4.0.15", "4.0")]
+    ("version", "name"),
+    [("", "3.6"), ("3.6.14", "3.6"), ("4.0", "4.0"), ("4.0.15", "4.0"), ("4.1.0", "4.1")],
 )
 def test_behaviour_is_found_by_version(version: str, name: str) -> None:
     assert behaviour.for_version(version).name == name

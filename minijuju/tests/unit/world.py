@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import yaml
 
-from minijuju.agent import agent, hooktools
+from minijuju.agent import agent, hooktools, protocols
 from minijuju.controller import deployment
 from minijuju.model import records, store
 from minijuju.model.rules import leases, lifecycle, relations
@@ -33,6 +33,7 @@ class FakeHost:
         self.available = True
         self.lock = threading.Lock()
         self.lines: list[tuple[str, str]] = []
+        self.restarts: list[str] = []
 
     def notify_waiters(self) -> None:
         """Do nothing, because no thread waits in these tests."""
@@ -42,6 +43,12 @@ class FakeHost:
 
     def flush(self) -> None:
         pass
+
+    def reboot(self) -> None:
+        self.restarts.append("machine")
+
+    def restart_jujud(self) -> None:
+        self.restarts.append("jujud")
 
     def prepare_unit(self, unit: records.Unit) -> bool:
         return False
@@ -184,7 +191,14 @@ class World:
         if operation is None:
             unit_agent._mark_idle(remote)
             return False
-        unit_agent._perform(operation, remote)
+        restarts = self.hosts[self.state.units[unit].machine].restarts
+        before = len(restarts)
+        try:
+            unit_agent._perform(operation, remote)
+        except protocols.AgentStopped:
+            if len(restarts) == before:
+                raise
+            self.restart(unit)
         return True
 
     def run(self, *units: str, limit: int = 500) -> list[str]:

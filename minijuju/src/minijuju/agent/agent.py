@@ -15,8 +15,17 @@ import traceback
 from typing import Any
 lazy import pathlib
 
-from minijuju.agent import actions, hookcontext, hooks, observe, process, protocols, services
-from minijuju.model import charm, errors, records, times
+from minijuju.agent import (
+    actions,
+    hookcontext,
+    hooks,
+    liberties,
+    observe,
+    process,
+    protocols,
+    services,
+)
+from minijuju.model import behaviour, charm, errors, records, times
 from minijuju.model.rules import lifecycle, relations, resolver
 lazy from minijuju.model import store
 
@@ -48,6 +57,7 @@ class Agent(threading.Thread):
         self.databags = hookcontext.DatabagCache()
         self.services = services.Services(self)
         self.hooks = hooks.HookRunner(self)
+        self.liberties = liberties.Chooser(self)
         self._running: process.RunningScript | None = None
         self._stopping = False
         self.rebooted = False
@@ -90,6 +100,7 @@ class Agent(threading.Thread):
     def run(self) -> None:
         """Run operations until the agent is stopped or the unit is removed."""
         try:
+            self._wait_if_late()
             self._set_up()
             while not self._stopping:
                 self.wakeup.clear()
@@ -163,8 +174,9 @@ class Agent(threading.Thread):
                 retry_due=retry and automatic,
                 update_due=now >= self._update_at,
             )
+            remote, news_at = self.liberties.hide_news(remote, now)
             operation = resolver.next_operation(unit.state, remote, self.unit_name)
-            timers = [later, self._update_at if unit.state.started else None]
+            timers = [later, news_at, self._update_at if unit.state.started else None]
             if unit.state.step == "pending" and automatic:
                 timers.append(self.hooks.retry_at)
             if self.rebooted and unit.state.hook is None and not unit.state.started:
@@ -238,6 +250,17 @@ class Agent(threading.Thread):
         self.store.record_status(self.state, self.unit_name, "workload", self.unit.workload)
 
     # -- Start-up and scopes
+
+    def _wait_if_late(self) -> None:
+        """Wait before a new unit's first operation, if the awkward mode chooses to."""
+        if self.unit.state.deployed:
+            return
+        until = time.monotonic() + (self.liberties.choose(behaviour.LATE_UNIT) or 0.0)
+        while (rest := until - time.monotonic()) > 0:
+            self.wakeup.clear()
+            if self._stopping:
+                raise protocols.AgentStopped(self.unit_name)
+            self.wakeup.wait(rest)
 
     def _set_up(self) -> None:
         unit = self.unit
@@ -324,9 +347,14 @@ class Agent(threading.Thread):
         if skip:
             self.hooks.skip(hook, remote)
             return
+        if self.liberties.drops_relation(hook):
+            return
         self.hooks.run(hook, remote)
         if hook.name == "update-status":
             self._schedule_update_status()
+        if not remote.dying and self.liberties.takes(behaviour.AGENT_RESTART):
+            self.host.restart_jujud()
+            raise protocols.AgentStopped(self.unit_name)
 
     def run_script(
         self,
@@ -379,7 +407,7 @@ class Agent(threading.Thread):
         with self.store.transaction(quiet=True):
             self.set_agent_status("rebooting")
             ignored = self.state.machines[self.unit.machine].ignores_reboots
-        if ignored:
+        if ignored or self.liberties.takes(behaviour.IGNORED_REBOOT):
             self.services.log("WARNING", "minijuju", "juju-reboot only restarts the agent")
             self.host.restart_jujud()
         else:

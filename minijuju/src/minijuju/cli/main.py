@@ -40,7 +40,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "bootstrap": (
         "models.bootstrap",
         "no-switch agent-version= bootstrap-base= bootstrap-constraints=* config=* constraints=* "
-        "credential= force model-default=* storage-pool=* to= metadata-source=",
+        "credential= force model-default=* storage-pool=* to= metadata-source= awkward=",
     ),
     "cancel-task": ("tasks.cancel_task", f"{_MODEL} {_SHOW}"),
     "chaos": ("models.chaos", f"{_MODEL} from= to= leave-mib= iops= departed"),

@@ -1,13 +1,17 @@
-"""The differences between Juju 3.6, Juju 4 and minijuju, with their sources.
+"""The differences between Juju's versions and minijuju, and Juju's liberties, with their sources.
 
 Code never compares version numbers. It reads a field of `state.behaviour` instead. Each field says
-what differs, how that is known, and which conformance test checks it. `docs/differences.md` is
-generated from this module.
+what differs, how that is known, and which conformance test checks it. `docs/differences.md` and
+`docs/awkward.md` are generated from this module.
+
+A source that begins with "observed" was run on a real controller. All others were only read. So
+was everything about Juju 4.1, which is taken to behave like 4.0 where no change was found.
 """
 
 import dataclasses
 from typing import Any
 
+VERSIONS = ("3.6", "4.0", "4.1")
 OBSERVED = "observed on Juju 4.0.15 (LXD)"
 SOURCE = "source code of 3.6 and 4.1-beta2"
 DOCUMENTED = "documentation of ops and of Juju 4"
@@ -15,22 +19,31 @@ DOCUMENTED = "documentation of ops and of Juju 4"
 
 @dataclasses.dataclass(frozen=True)
 class Difference:
-    """A difference between Juju 3.6 and Juju 4, with its source and its test."""
+    """A difference between Juju's versions, with its source and its test."""
 
     summary: str
-    values: tuple[Any, Any]
-    """The values in 3.6 and in 4.0."""
-    labels: tuple[str, str]
-    """Descriptions of the values in 3.6 and in 4.0, for the documentation."""
+    values: tuple[Any, Any, Any]
+    """The value in each of `VERSIONS`."""
+    labels: tuple[str, str, str]
+    """A description of each value, for the documentation."""
     source: str
     test: str
-    """The name of a conformance test that passes on both versions."""
+    """The name of a conformance test that passes on all versions."""
 
 
 def _differs(
-    summary: str, old: Any, new: Any, *, labels: tuple[str, str], source: str = OBSERVED, test: str
+    summary: str,
+    old: Any,
+    new: Any,
+    *,
+    labels: tuple[str, str],
+    in_4_1: tuple[Any, str] | None = None,
+    source: str = OBSERVED,
+    test: str,
 ) -> Any:
-    difference = Difference(summary, (old, new), labels, source, test)
+    """Declare a field by its values in 3.6 and 4.0, and its value and label if 4.1 differs."""
+    value, label = in_4_1 or (new, "as 4.0")
+    difference = Difference(summary, (old, new, value), (*labels, label), source, test)
     return dataclasses.field(metadata={"difference": difference})
 
 
@@ -48,6 +61,7 @@ class Behaviour:
         "The version that hooks and the status see",
         *("3.6.14", "4.0.15"),
         labels=("3.6.14", "4.0.15"),
+        in_4_1=("4.1.0", "4.1.0"),
         test="test_version_is_reported_consistently",
     )
     needs_ssh_key: bool = _differs(
@@ -61,7 +75,9 @@ class Behaviour:
         "only after an agent restart; `goal-state` is always correct)",
         *(True, False),
         labels=ONLY_IN_3_6,
-        source=f"juju/juju#23326; {OBSERVED}, intermittent",
+        in_4_1=(True, "yes"),
+        source=f"{OBSERVED}, intermittent (juju/juju#23326); source code of 4.1.0, which keeps "
+        "the names of departed units for its watchers",
         test="test_visibility_of_removed_peer_depends_on_juju_version",
     )
     remote_departed: bool = _differs(
@@ -71,6 +87,14 @@ class Behaviour:
         labels=ONLY_IN_3_6,
         source="observed on Juju 4.0.18 (LXD)",
         test="test_visibility_of_removed_remote_unit_depends_on_juju_version",
+    )
+    drops_relations: bool = _differs(
+        "A relation across models can be deleted without `relation-broken` (in minijuju only "
+        "after `chaos drop-relation`, or in the awkward mode)",
+        *(False, True),
+        labels=ONLY_IN_4,
+        source=f"{OBSERVED}, on a busy unit",
+        test="test_dropped_relation_stays_listed",
     )
     deletes_during_stop: bool = _differs(
         "A removed unit without storage or subordinates is deleted during `stop`: hook tools that "
@@ -84,6 +108,8 @@ class Behaviour:
         "`refresh` to a charm with an additional endpoint",
         *(True, False),
         labels=("works", "refused"),
+        in_4_1=(True, "works"),
+        source=f"{OBSERVED}; source code of 4.0.18 and 4.1.0, which have the fix",
         test="test_refresh_with_new_endpoint_depends_on_juju_version",
     )
     reads_own_app_databag: bool = _differs(
@@ -258,7 +284,7 @@ def _build_behaviour(name: str, column: int) -> Behaviour:
     return Behaviour(name, **{key: row.values[column] for key, row in differences().items()})
 
 
-BEHAVIOURS = {name: _build_behaviour(name, column) for column, name in enumerate(("3.6", "4.0"))}
+BEHAVIOURS = {name: _build_behaviour(name, column) for column, name in enumerate(VERSIONS)}
 DEFAULT = "3.6"
 
 
@@ -308,13 +334,14 @@ LIMITATIONS = (
     ),
     Limitation(
         "Juju 4.0.15 can delete a cross-model relation without `relation-broken`",
-        "only after `minijuju chaos drop-relation ID`, for any relation except a peer one",
+        "in the awkward mode; and after `minijuju chaos drop-relation ID`, for any relation "
+        "except a peer one",
         "test_dropped_relation_stays_listed",
     ),
     Limitation(
         "4.0.0 to 4.0.11 accept `juju-reboot`, and only restart the machine's agent (a defect, "
         "juju/juju#22639; read in the source, not run)",
-        "only after `minijuju chaos ignore-reboots MACHINE`",
+        "in the awkward mode, and after `minijuju chaos ignore-reboots MACHINE`",
         "test_ignored_reboot_only_restarts_the_agent",
     ),
     Limitation(
@@ -413,3 +440,112 @@ LIMITATIONS = (
     ),
 )
 """The known differences between Juju and minijuju."""
+
+
+AWKWARD_OPTION = "minijuju-awkward"
+"""The model option that holds the seed of the awkward mode."""
+
+
+@dataclasses.dataclass(frozen=True)
+class Liberty:
+    """Something that Juju sometimes does, and that minijuju does only in the awkward mode."""
+
+    name: str
+    """The name in the log."""
+    effect: str
+    occasion: str
+    chance: float
+    """The share of the occasions on which it is taken. It is far higher than in Juju."""
+    seconds: tuple[float, float]
+    """The shortest and the longest delay."""
+    source: str
+
+
+_WATCHERS = (
+    "source code of 3.6.31 and 4.1.0 (`uniter/remotestate`): a separate watcher brings each kind "
+    "of change, and the agent does not wait for it"
+)
+_NO_DELAY = (0.0, 0.0)
+
+LATE_UNIT = Liberty(
+    "late-unit",
+    "The unit's agent starts late. Only `goal-state` shows the unit to the others.",
+    "a new unit",
+    chance=0.3,
+    seconds=(5, 30),
+    source="documentation of Juju (`goal-state`): each machine is provisioned on its own",
+)
+LATE_RELATION = Liberty(
+    "late-relation",
+    "`joined`, `changed` and `departed` of one relation wait. Actions and other hooks run, and "
+    "see the old members and their cached databags.",
+    "a change in a relation",
+    chance=0.2,
+    seconds=(1, 6),
+    source=_WATCHERS,
+)
+BUSY_LEADER_JOINED = Liberty(
+    "busy-leader-joined",
+    "The leader runs no `joined` or `changed` for its peers, so it does not list the new one. It "
+    "still runs actions, `departed`, and `changed` for the application.",
+    "a new peer of the leader",
+    chance=0.5,
+    seconds=(20, 60),
+    source="observed on Juju 3.6.30 (LXD), for minutes",
+)
+BUSY_LEADER_CHANGED = Liberty(
+    "busy-leader-changed",
+    "The same, so the leader keeps its peers' old databags.",
+    "a change in the databag of the leader's peer",
+    chance=0.1,
+    seconds=(10, 40),
+    source="source code of 3.6.31 and 4.1.0 (`uniter/relation/resolver.go`): a peer's `changed` "
+    "comes after all actions and all other relation hooks",
+)
+LATE_CONFIG = Liberty(
+    "late-config",
+    "`config-changed` waits. Actions and other hooks run, and read the new values.",
+    "a change of options",
+    chance=0.5,
+    seconds=(1, 6),
+    source=_WATCHERS,
+)
+LATE_SECRET = Liberty(
+    "late-secret",
+    "`secret-changed` waits. Actions and other hooks run.",
+    "a new revision of a secret that the unit reads",
+    chance=0.5,
+    seconds=(1, 6),
+    source=_WATCHERS,
+)
+AGENT_RESTART = Liberty(
+    "agent-restart",
+    "The machine's agent restarts. Waiting calls of `juju-exec` fail, and the agent forgets "
+    "cached databags, the remote applications, and which relation is a peer relation.",
+    "the end of a hook",
+    chance=0.02,
+    seconds=_NO_DELAY,
+    source="observed on Juju 3.6.26 (LXD), when the controller restarts",
+)
+IGNORED_REBOOT = Liberty(
+    "ignored-reboot",
+    "The machine does not reboot, as after `chaos ignore-reboots`.",
+    "a call of `juju-reboot`",
+    chance=0.5,
+    seconds=_NO_DELAY,
+    source="source code of 4.0.11 (juju/juju#22639); 3.6.31 and 4.1.0 also give up on a host of "
+    "containers",
+)
+MISSING_BROKEN = Liberty(
+    "missing-broken",
+    "The relation is deleted without further hooks, as after `chaos drop-relation`.",
+    "`departed` or `broken` of a dying relation across models, on Juju 4",
+    chance=0.5,
+    seconds=_NO_DELAY,
+    source=f"{OBSERVED}, on a busy unit",
+)
+LIBERTIES = (
+    *(LATE_UNIT, LATE_RELATION, BUSY_LEADER_JOINED, BUSY_LEADER_CHANGED, LATE_CONFIG),
+    *(LATE_SECRET, AGENT_RESTART, IGNORED_REBOOT, MISSING_BROKEN),
+)
+"""All liberties of the awkward mode. `agent.liberties` takes them."""

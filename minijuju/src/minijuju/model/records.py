@@ -184,6 +184,8 @@ class AgentState:
     """The revisions for which `secret-remove` has run, by secret ID."""
     charm_state: dict[str, str] = dataclasses.field(default_factory=dict)
     """The values that the charm stored with `state-set`."""
+    occasions: dict[str, int] = dataclasses.field(default_factory=dict)
+    """How often the awkward mode has considered each liberty, by its name and subject."""
 
 
 @dataclasses.dataclass

@@ -18,11 +18,13 @@ import jubilant
 import pytest
 
 from minijuju.testing import entering, hurting, packing
+lazy from minijuju.agent import liberties
 
 LOG_LINES = 200
 """The number of debug-log lines to show when a test fails."""
 PATIENCE = 3
 """The factor by which all timeouts are multiplied, so that tests also pass on slow machines."""
+_BOOTSTRAP_FLAGS = ("--agent-version", "--awkward")
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -37,6 +39,11 @@ def pytest_addoption(parser: pytest.Parser) -> None:
             "--agent-version",
             default=os.environ.get("JUJU_AGENT_VERSION", ""),
             help="the Juju version that minijuju imitates, such as 4.0",
+        )
+        parser.addoption(
+            "--awkward",
+            default=os.environ.get("MINIJUJU_AWKWARD", ""),
+            help="a seed with which minijuju takes the liberties that a slow Juju takes",
         )
 
 
@@ -97,11 +104,13 @@ def on_minijuju(juju_binary: pathlib.Path) -> bool:
 def _agent_version(
     pytestconfig: pytest.Config, juju_binary: pathlib.Path, on_minijuju: bool
 ) -> None:
-    """Make minijuju use the version from `--agent-version` as the default for new models."""
-    version = pytestconfig.getoption("--agent-version")
-    if version and on_minijuju:
-        command = [juju_binary, "bootstrap", "--agent-version", version]
-        subprocess.run(command, check=True, timeout=60)
+    """Give `--agent-version` and `--awkward` to minijuju, as its defaults for new models.
+
+    This also runs without them, so that no seed is left over from an earlier run.
+    """
+    if on_minijuju:
+        flags = [f"{name}={pytestconfig.getoption(name)}" for name in _BOOTSTRAP_FLAGS]
+        subprocess.run([juju_binary, "bootstrap", *flags], check=True, timeout=60)
 
 
 @pytest.fixture(scope="module")
@@ -134,7 +143,7 @@ def pack_charm(tmp_path_factory: pytest.TempPathFactory) -> Callable[..., pathli
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(item: pytest.Item) -> Any:
-    """Show the status and the end of the debug-log of the model in which a test failed."""
+    """Show the status, the log's end and the liberties of the model in which a test failed."""
     report = yield
     if report.failed and report.when != "teardown":
         for juju in _models_of(item):
@@ -153,9 +162,11 @@ def _sections(juju: jubilant.Juju) -> list[tuple[str, str]]:
     sections: list[tuple[str, str]] = []
     try:
         sections.append((f"status of {juju.model}", juju.cli("status")))
-        lines = juju.debug_log(limit=LOG_LINES).splitlines()
-        shown = "\n".join(line[:300] for line in lines)
+        lines = juju.debug_log().splitlines()
+        shown = "\n".join(line[:300] for line in lines[-LOG_LINES:])
         sections.append((f"debug-log of {juju.model}", shown))
+        if taken := [line for line in lines if f" {liberties.LOG_MODULE} " in line]:
+            sections.append((f"liberties taken in {juju.model}", "\n".join(taken[-LOG_LINES:])))
     except (jubilant.CLIError, OSError) as error:
         sections.append((f"no status of {juju.model}", str(error)))
     return sections

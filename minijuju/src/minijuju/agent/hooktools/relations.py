@@ -65,9 +65,7 @@ def relation_model_get(call: toolkit.Call) -> dict[str, str]:
     """
     call.context.check_not_dropped(call.relation())
     state = call.context.state
-    remote = relations.remote_applications(state)
-    sides = {end.application in remote for end in call.context.relation(call.relation()).endpoints}
-    if len(sides) == 1:
+    if not relations.crosses_models(state, call.context.relation(call.relation())):
         return {"uuid": state.uuid}
     return {"uuid": str(uuid.uuid5(uuid.NAMESPACE_OID, state.uuid))}
 

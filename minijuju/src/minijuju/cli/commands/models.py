@@ -232,11 +232,18 @@ def ssh_key(ctx: context.Context) -> int:
 
 
 def bootstrap(ctx: context.Context) -> int:
-    """Choose the Juju version of new models: `bootstrap --agent-version 3.6|4.0`."""
+    """Choose how new models behave: `bootstrap [--agent-version 3.6|4.0|4.1] [--awkward SEED]`.
+
+    With a seed, they take the liberties that a slow Juju takes. Without one, they do not.
+    """
     ctx.require_at_most(2)
     require_host()
-    version = ctx.call_without_model("bootstrap", version=ctx.flags.text("agent-version"))
-    context.print_stderr(f"New models of this controller behave like Juju {version}")
+    seed = ctx.flags.text("awkward")
+    version = ctx.call_without_model(
+        "bootstrap", version=ctx.flags.text("agent-version"), awkward=seed
+    )
+    mode = f", in the awkward mode with seed {seed}" if seed else ""
+    context.print_stderr(f"New models of this controller behave like Juju {version}{mode}")
     return 0
 
 

@@ -21,13 +21,16 @@ DESTROY_SECONDS = 600.0
 class ModelApi(ApiBase):
     """The model methods of `controller.Controller`."""
 
-    def bootstrap(self, version: str = "") -> str:
+    def bootstrap(self, version: str = "", awkward: str | None = None) -> str:
         """Return the full number of the Juju version that new models get.
 
-        If `version` is given, first make it the version for new models.
+        If `version` is given, first make it the version for new models. If `awkward` is given, it
+        becomes their seed for the awkward mode, and "" turns that mode off.
         """
+        seed = None if awkward is None else self._parse_option(behaviour.AWKWARD_OPTION, awkward)
         if version:
             self.store.setting("agent-version", self._version_name(version))
+        self.store.setting(behaviour.AWKWARD_OPTION, seed)
         return behaviour.for_version(self._default_version()).version
 
     def _default_version(self) -> str:
@@ -38,7 +41,7 @@ class ModelApi(ApiBase):
         try:
             return behaviour.for_version(version).name
         except KeyError:
-            known = " or ".join(behaviour.BEHAVIOURS)
+            known = ", ".join(behaviour.BEHAVIOURS)
             raise errors.JujuError(
                 f'unsupported agent version "{version}": minijuju can behave like {known}'
             ) from None
@@ -54,6 +57,8 @@ class ModelApi(ApiBase):
                 )
             record = records.Model(name, str(uuid.uuid4()))
             options = dict(config or {})
+            if seed := self.store.setting(behaviour.AWKWARD_OPTION):
+                options.setdefault(behaviour.AWKWARD_OPTION, seed)
             record.agent_version = self._version_name(
                 options.pop("agent-version", "") or self._default_version()
             )
@@ -144,6 +149,11 @@ class ModelApi(ApiBase):
     def _parse_option(key: str, text: Any) -> Any:
         if isinstance(MODEL_DEFAULTS.get(key), bool):
             return str(text).lower() in ("true", "1", "t")
+        if key == behaviour.AWKWARD_OPTION and text != "" and not str(text).isdecimal():
+            raise errors.JujuError(
+                f'invalid seed "{text}" for the awkward mode: give a whole number, or "" to turn '
+                "the mode off"
+            )
         try:  # Reject an invalid duration now. If stored, it would crash background threads.
             if key == "update-status-hook-interval":
                 times.parse(str(text))

@@ -181,6 +181,12 @@ def remote_applications(state: store.ModelState) -> list[str]:
     return str(state.model.config.get("minijuju-remote-applications", "")).split(",")
 
 
+def crosses_models(state: store.ModelState, relation: records.Relation) -> bool:
+    """Return whether exactly one of a relation's applications behaves as if in another model."""
+    remote = remote_applications(state)
+    return len({end.application in remote for end in relation.endpoints}) > 1
+
+
 def runs_departed(state: store.ModelState, relation: records.Relation, application: str) -> bool:
     """Return whether an application's units learn that another unit has left a relation."""
     if relation.peer:
