@@ -94,7 +94,7 @@ class Plan(msgspec.Struct, frozen=True):
         timers: keys of the timers that should be running. The caller keeps these in `View.timers`,
             starts those that are new, and drops all others.
         withheld: what this unit would do if the charm were not paused.
-        advisories: what needs attention in a healthy cluster.
+        advisories: what needs attention. Most are listed only for a healthy cluster.
     """
 
     steps: Steps
@@ -205,7 +205,7 @@ def plan(view: View) -> Plan:
     advice = advisories.list_advisories(view) if state is State.HEALTHY else ()
     if state is State.STANDBY:
         advice = tuple(reboots.list_advisories(view))
-    return Plan(steps, state, message, keys, withheld, advice)
+    return Plan(steps, state, message, keys, withheld, (*advisories.check_builds(view), *advice))
 
 
 def _view_for_status(view: View, steps: Steps) -> View:

@@ -35,6 +35,7 @@ class Topic(enum.Enum):
     REPAIR = "repair"
     FAILED_UPGRADE = "failed-upgrade"
     EXPORT = "export"
+    FAULTY_BUILD = "faulty-build"
     SLOW_DISK = "slow-disk"
     CRASHES = "crashes"
     DATA_IN_MEMORY = "data-in-memory"

@@ -21,7 +21,6 @@ def list_advisories(view: View) -> tuple[Advisory, ...]:
             *reboots.list_advisories(view),
             *_check_restarts(view),
             Advisory(Topic.REPAIR, repairs.status_note(view)),
-            *_check_builds(view),
             *_check_release(view),
             *_check_mixed_versions(view),
             Advisory(Topic.ZONES, zones.warning(view.etcd.members or (), view.units)),
@@ -41,12 +40,12 @@ def _check_restarts(view: View) -> Iterator[Advisory]:
         )
 
 
-def _check_builds(view: View) -> Iterator[Advisory]:
-    """Name the units that still run a faulty build of the bundled etcd."""
+def check_builds(view: View) -> Iterator[Advisory]:
+    """Name the units that still run a faulty build of etcd. This applies in every state."""
     units = queries.alive_units(view)
     if names := [unit.name for unit in units if unit.installed.release in versions.FAULTY_BUILDS]:
         yield Advisory(
-            Topic.OUTDATED,
+            Topic.FAULTY_BUILD,
             f"etcd on {wording.join_names(names)} is a faulty build that can hang at 250 watches",
             "Its JSON gateway allows 250 open requests, and so does each gRPC connection. The "
             "charm replaces it with the same version, unless a pause or upgrade-policy=none "

@@ -40,10 +40,12 @@ def test_only_a_planned_size_of_two_is_pointed_out(members, planned, warned):
 
 
 @pytest.mark.parametrize("release", [*sorted(versions.FAULTY_BUILDS), "3.6.18-0123456789ab"])
-def test_unit_with_a_faulty_build_is_named(release):
-    found = plan.plan(changed(view(), 1, release=release)).advisories
-    named = [each for each in found if each.topic is Topic.OUTDATED and "etcd/1" in each.message]
-    assert len(named) == (release in versions.FAULTY_BUILDS)
+@pytest.mark.parametrize("healthy", [True, False])
+def test_unit_with_a_faulty_build_is_named(release, healthy):
+    seen = view(etcd=etcd(0, 0, 1, member(2, healthy=healthy)))
+    found = plan.plan(changed(seen, 1, release=release)).advisories
+    named = ["etcd/1" in each.message for each in found if each.topic is Topic.FAULTY_BUILD]
+    assert named == [True] * (release in versions.FAULTY_BUILDS)
 
 
 @pytest.mark.parametrize(
