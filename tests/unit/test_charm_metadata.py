@@ -59,7 +59,7 @@ def test_option_is_typed_and_described(name):
     option = OPTIONS[name]
     assert option["type"] in ("boolean", "int", "secret", "string")
     assert option["description"].strip().endswith(".")
-    unset_has_meaning = name in ("authentication", "trust-client-authority")
+    unset_has_meaning = name in ("authentication", "lease-checkpoints", "trust-client-authority")
     assert "default" in option or option["type"] == "secret" or unset_has_meaning
 
 
