@@ -11,7 +11,7 @@ from cluster_under_test import Cluster
 from reader import Shell, find_preview, follow, provide_bucket
 from stored_backups import assert_encrypted
 
-pytestmark = [pytest.mark.slow, pytest.mark.minijuju, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(1800)]
 
 GUIDE = "how-to/backups.md"
 

@@ -11,7 +11,7 @@ import snapshots
 from cluster_under_test import ETCDCTL, Cluster, eventually
 from stored_backups import COPIES, STORE, list_files, list_segments, read_revision, restore
 
-pytestmark = [pytest.mark.slow, pytest.mark.minijuju, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(1800)]
 
 LOCAL = f"{ETCDCTL} --endpoints=https://127.0.0.1:2379"
 CURRENT = "/var/lib/etcd/current"

@@ -4,7 +4,7 @@ import pytest
 from cluster_under_test import Cluster
 from reader import Shell, follow
 
-pytestmark = [pytest.mark.slow, pytest.mark.minijuju, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(1800)]
 
 GUIDE = "how-to/bigger-machines.md"
 

@@ -11,6 +11,7 @@ def test_units_bootstrap_one_cluster(juju_model, etcd_charm, count):
         Cluster(juju).wait_healthy(count)
 
 
+@pytest.mark.minijuju
 def test_partitioned_units_form_no_second_cluster(juju_model, etcd_charm):
     with juju_model() as juju:
         juju.deploy(etcd_charm, "etcd", num_units=3)

@@ -9,8 +9,6 @@ import pytest
 from cluster_under_test import Cluster, eventually
 from reader import BLOCK, DOCS, Shell
 
-pytestmark = pytest.mark.minijuju
-
 UNITS_AFTER = {"paused=false": 3, "add-unit": 4, "remove-unit": 3}
 """The commands after which a reader waits, and the number of healthy units to wait for."""
 

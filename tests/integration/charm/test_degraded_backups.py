@@ -15,7 +15,7 @@ from cluster_under_test import Cluster, eventually
 from protection import await_advisory, list_backups, write_and_await_promise
 from stored_backups import COPIES, STORE
 
-pytestmark = [pytest.mark.slow, pytest.mark.minijuju, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 
 RELEASE_1_3 = "f747e0ea"
 FOLDER = f"{bucket.FOLDER}/production"

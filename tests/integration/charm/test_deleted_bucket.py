@@ -11,7 +11,7 @@ import stored_backups
 from cluster_under_test import Cluster, eventually
 from stored_backups import STORE
 
-pytestmark = [pytest.mark.slow, pytest.mark.minijuju, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 
 
 @pytest.fixture(scope="module")

@@ -6,7 +6,7 @@ from cluster_under_test import Cluster, eventually
 from reader import Shell, follow, provide_bucket, read_blocks
 from stored_backups import assert_encrypted
 
-pytestmark = [pytest.mark.slow, pytest.mark.minijuju, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 
 GUIDE = "how-to/encrypt-backups.md"
 STORE = "0"  # the machine that serves the bucket

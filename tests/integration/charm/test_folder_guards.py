@@ -10,7 +10,7 @@ import pytest
 from cluster_under_test import Cluster, eventually
 from stored_backups import STORE, list_files, list_segments
 
-pytestmark = [pytest.mark.slow, pytest.mark.minijuju, pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(1200)]
 
 FIRST, SECOND = f"{bucket.FOLDER}/production", f"{bucket.FOLDER}/moved"
 

@@ -5,7 +5,7 @@ import pytest
 from cluster_under_test import Cluster, eventually
 from stored_backups import list_files, read_revision, restore
 
-pytestmark = [pytest.mark.slow, pytest.mark.minijuju, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 
 # The archive would keep some backups for its own sake.
 FREQUENT = {"backup-interval": "10s", "archive": False}

@@ -8,7 +8,7 @@ import bucket
 import pytest
 from cluster_under_test import ETCDCTL, Cluster, eventually
 
-pytestmark = [pytest.mark.slow, pytest.mark.minijuju, pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(1200)]
 
 KEYS = 20
 STATE = "var/lib/etcd/current var/lib/etcd-keeper"

@@ -5,7 +5,7 @@ import released_charms
 from cluster_under_test import Cluster, eventually
 from plain_etcd import KUBEADM_FIELDS, PlainEtcd
 
-pytestmark = [pytest.mark.slow, pytest.mark.minijuju]
+pytestmark = pytest.mark.slow
 
 NO_UPGRADE = {"upgrade-policy": "none"}
 

@@ -6,7 +6,7 @@ import bucket
 import pytest
 from cluster_under_test import Cluster, eventually
 
-pytestmark = [pytest.mark.slow, pytest.mark.minijuju]
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture(scope="module")

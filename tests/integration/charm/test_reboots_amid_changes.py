@@ -12,7 +12,7 @@ import standbys
 from cluster_under_test import Cluster, eventually
 from unit_messages import all_say, messages
 
-pytestmark = [pytest.mark.slow, pytest.mark.minijuju]
+pytestmark = pytest.mark.slow
 
 RELEASE_1_3 = "f747e0ea"
 IN_FORCE = {

@@ -18,7 +18,7 @@ import errors
 from etcd.client.api import Client
 from tls.pem_files import TLSFiles
 
-pytestmark = [pytest.mark.slow, pytest.mark.minijuju, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 
 RELEASE_2_0 = "1ae645d2"
 FIRST, SECOND = "the first passphrase", "the second passphrase"

@@ -4,7 +4,7 @@ import bucket
 import pytest
 from cluster_under_test import Cluster, eventually
 
-pytestmark = [pytest.mark.slow, pytest.mark.minijuju]
+pytestmark = pytest.mark.slow
 
 FENCE = "/var/lib/etcd/current/fenced"
 

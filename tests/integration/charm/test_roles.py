@@ -8,7 +8,7 @@ from cluster_under_test import Cluster, eventually
 from etcd.client.api import Client
 from tls.pem_files import TLSFiles
 
-pytestmark = [pytest.mark.slow, pytest.mark.minijuju]
+pytestmark = pytest.mark.slow
 
 
 class Sites:

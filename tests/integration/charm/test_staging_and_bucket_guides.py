@@ -11,7 +11,7 @@ import pytest
 from cluster_under_test import Cluster, eventually
 from reader import DOCS, Shell, follow, provide_bucket
 
-pytestmark = [pytest.mark.slow, pytest.mark.minijuju, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(1800)]
 
 BACKUPS, STAGING, MOVE = (f"how-to/{n}.md" for n in ("backups", "staging-copy", "move-backups"))
 STORE = "0"  # the machine that serves the buckets

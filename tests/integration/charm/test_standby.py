@@ -16,14 +16,13 @@ from reader import Shell, find_preview, follow
 
 import errors
 from etcd.client.api import Client
-from minijuju.testing import entering
+from minijuju.testing import entering, hurting
 from tls.pem_files import TLSFiles
 
 GUIDE = "how-to/standby.md"
 INTERVAL = 10  # the default of `archive-interval`, in seconds
 READ_ONLY_PORT = 9001
 OWN_FOLDER = r"/etcd-[0-9a-f]{8}/snapshots"  # of an application that was deployed with the export
-pytestmark = pytest.mark.minijuju
 
 
 def gateway(juju: jubilant.Juju) -> str:
@@ -104,7 +103,7 @@ class Sites:
 def sites(juju, etcd_charm, tmp_path_factory):
     with jubilant.temp_model() as second, contextlib.ExitStack() as stack:
         second.wait_timeout = 300
-        entering.admit(second, True)
+        entering.admit(second, hurting.on_minijuju())
         yield Sites(juju, second, etcd_charm, tmp_path_factory.mktemp("reader"), stack)
         assert Cluster(second, "standby").failed_hooks() == []
 

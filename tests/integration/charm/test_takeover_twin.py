@@ -5,7 +5,7 @@ import pytest
 from cluster_under_test import Cluster, eventually
 from plain_etcd import HOME, KUBEADM_FIELDS, PlainEtcd
 
-pytestmark = [pytest.mark.slow, pytest.mark.minijuju]
+pytestmark = pytest.mark.slow
 
 UNIT = "etcd/0"
 SERVING = "Serving alongside the old members"

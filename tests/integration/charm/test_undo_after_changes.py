@@ -15,7 +15,7 @@ from cluster_under_test import Cluster, eventually
 from etcd_versions import BUNDLED
 from stored_backups import COPIES, STORE, assert_encrypted, read_revision, restore
 
-pytestmark = [pytest.mark.slow, pytest.mark.minijuju]
+pytestmark = pytest.mark.slow
 
 RELEASE_2_0 = "1ae645d2"
 LATEST = builds.pinned(builds.BUNDLED[-1])
