@@ -21,7 +21,7 @@ ALLOW_OUTDATED :=
 VERSION :=
 
 .DEFAULT_GOAL := help
-.PHONY: help demo demo-down quick test test-all lint static format unit charm-python coverage histories mutants functional clouds releases core core-package core-26-04 dist-check integration juju-four faults proof bench docs pack dist lock etcd-version clean setup setup-tests check-machines machines
+.PHONY: help demo demo-down quick test test-all lint static format unit charm-python coverage histories mutants functional clouds releases etcd-tests core core-package core-26-04 dist-check integration juju-four faults proof bench docs pack dist lock etcd-version clean setup setup-tests check-machines machines
 
 ##@ Get started
 
@@ -88,6 +88,10 @@ releases: machines ## Run the etcd and archive tests on each minor release from 
 	@$(AS_ROOT) $(PYTHON) scripts/releases.py
 	@$(AS_ROOT) $(PYTHON) scripts/suite.py run releases $(PYTEST)
 
+etcd-tests: machines ## Run etcd's own end-to-end tests against each bundled release
+	@$(AS_ROOT) $(PYTHON) scripts/etcd_tests.py
+	@$(AS_ROOT) $(PYTHON) scripts/suite.py run etcd-tests $(PYTEST)
+
 ##@ Test suites on real machines
 
 core: pack ## Run the tests on real machines that are part of make test
@@ -140,7 +144,9 @@ lock: setup ## Pin the Python packages in uv.lock (LOCK=--upgrade takes the newe
 
 etcd-version: setup ## Pin another etcd release for the charm and the tests (VERSION=3.6.19)
 	@$(AS_OWNER) $(PYTHON) scripts/releases.py pin "$(VERSION)"
+	@$(AS_OWNER) $(PYTHON) scripts/etcd_tests.py pin
 	@$(AS_OWNER) $(PYTHON) scripts/generate_proto.py
+	@echo "Pinned etcd $(VERSION) and its tests. Check the new build with: make etcd-tests"
 
 clean: demo-down ## Remove the demo and everything that was built in this folder
 	@[ ! -d build/home ] || $(AS_ROOT) env "MINIJUJU_HOME=$(CURDIR)/build/home" .venv/bin/minijuju down

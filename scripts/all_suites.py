@@ -27,8 +27,8 @@ import sampling
 import suite
 
 TARGETS = (
-    *("lint", "unit", "histories", "functional", "clouds", "releases", "dist-check"),
-    *("core-package", "core-26-04", "integration", "juju-four", "faults", "proof"),
+    *("lint", "unit", "histories", "functional", "clouds", "releases", "etcd-tests"),
+    *("dist-check", "core-package", "core-26-04", "integration", "juju-four", "faults", "proof"),
 )
 """The make targets to run. `core` is part of `integration`."""
 SINGLE_CHECKS = ("lint",)

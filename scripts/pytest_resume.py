@@ -1,7 +1,8 @@
 """A pytest plugin that writes results to a journal, and leaves out the files that have passed.
 
 The tests of a file may share a cluster and depend on their order. So a file is left out only if
-all its tests passed or were skipped in one attempt. Otherwise the whole file runs again.
+all its tests passed or were skipped in one attempt. Otherwise the whole file runs again, unless
+`--independent` says that its tests share nothing.
 
 pytest's `--last-failed` and `--stepwise` cannot do this: they select single tests, and save their
 state only when pytest exits.
@@ -19,6 +20,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     """Add the options that name the journals."""
     parser.addoption("--journal", type=pathlib.Path, help="the journal to continue")
     parser.addoption("--covered-by", type=pathlib.Path, help="leave out the tests of this journal")
+    parser.addoption("--independent", action="store_true", help="leave out single tests")
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -31,12 +33,14 @@ def pytest_configure(config: pytest.Config) -> None:
     outcomes = Journal(other).read().outcomes if other else {}
     # The other suite may have skipped a test for lack of something that this suite installs.
     covered = {test for test, outcome in outcomes.items() if outcome != "skipped"}
+    if config.option.independent:
+        covered |= done
     config.pluginmanager.register(Selector(done, covered))
     config.pluginmanager.register(Recorder(journal))
 
 
 class Selector:
-    """Deselects the files whose tests are all done, and the tests that another suite covers."""
+    """Deselects the files whose tests are all `done`, and each test that is `covered`."""
 
     def __init__(self, done: set[str], covered: set[str]) -> None:
         self._done, self._covered = done, covered

@@ -215,26 +215,27 @@ def _collect_notices(go: Toolchain, minor: str, architecture: str) -> bytes:
     return b"\n".join(parts)
 
 
-def _link(name: str, folder: pathlib.Path) -> None:
-    link = ROOT / "build" / name
-    if link.resolve() != folder.resolve():
-        link.parent.mkdir(parents=True, exist_ok=True)
-        link.unlink(missing_ok=True)
-        link.symlink_to(folder)
+def link(name: str, folder: pathlib.Path) -> None:
+    """Make `build/NAME` a symbolic link to a folder."""
+    path = ROOT / "build" / name
+    if path.resolve() != folder.resolve():
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.unlink(missing_ok=True)
+        path.symlink_to(folder)
 
 
 def _link_builds(minors: Sequence[str]) -> None:
     architecture = go_toolchain.host_architecture()
     for minor in minors:
         folder = ensure(minor, architecture, host_cache())
-        for link in (ROOT / "build/etcd-releases").glob(f"{minor}.*"):
-            if link.name != pinned(minor):
-                link.unlink()
-        _link(f"etcd-releases/{pinned(minor)}", folder)
+        for path in (ROOT / "build/etcd-releases").glob(f"{minor}.*"):
+            if path.name != pinned(minor):
+                path.unlink()
+        link(f"etcd-releases/{pinned(minor)}", folder)
         if minor == DEFAULT:
-            _link("etcd-bundled", folder)
+            link("etcd-bundled", folder)
     if (ROOT / "build/etcd-3.4/etcd").exists():
-        _link("etcd-releases/3.4", ROOT / "build/etcd-3.4")
+        link("etcd-releases/3.4", ROOT / "build/etcd-3.4")
 
 
 def main() -> int:

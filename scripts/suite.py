@@ -55,6 +55,8 @@ class Suite:
             same way.
         covered_by: `make test-all` leaves out the tests that have the same ID in this suite,
             except those that were skipped there.
+        independent: the tests of a file share nothing. So they are spread over the workers one by
+            one, and `make test-all` repeats only those that have not passed.
     """
 
     paths: list[str]
@@ -69,6 +71,7 @@ class Suite:
     sampled: bool = False
     duplicates: tuple[str, ...] = ()
     covered_by: str = ""
+    independent: bool = False
 
 
 def _charm_tests(*names: str) -> list[str]:
@@ -149,6 +152,7 @@ SUITES = {
         env={"ETCD_RELEASES": "1"},
         covered_by="functional",
     ),
+    "etcd-tests": Suite(["tests/upstream"], timeout=1800, workers=2 * CLUSTERS, independent=True),
     "core": Suite(_charm_tests("core", "core_refresh"), timeout=2400, uses_juju=True),
     "core-package": Suite(
         _charm_tests("core"),
@@ -194,7 +198,11 @@ def run(name: str, arguments: list[str]) -> int:
     tracer = ["-m", "coverage", "run"] if suite.coverage else []
     command = [suite.python, *tracer, "-m", "pytest", *select_paths(name, arguments)]
     command += [f"--junit-xml={report}", f"--timeout={suite.timeout}", "-q", "--durations=5"]
-    command += [f"--numprocesses={suite.workers}", "--dist=loadfile", "--no-loadscope-reorder"]
+    command += [f"--numprocesses={suite.workers}"]
+    if suite.independent:
+        command += ["--dist=load", "--maxschedchunk=1"]
+    else:
+        command += ["--dist=loadfile", "--no-loadscope-reorder"]
     # xdist can hang after it replaces a crashed worker, so a crash ends the suite.
     command += ["--max-worker-restart=0"]
     command += [*suite.arguments, *_resume_arguments(suite)]
@@ -246,6 +254,8 @@ def _resume_arguments(suite: Suite) -> list[str]:
     arguments = ["-p", "pytest_resume", f"--journal={journal.path}"]
     if suite.covered_by:
         arguments.append(f"--covered-by={journal.path.with_stem(suite.covered_by)}")
+    if suite.independent:
+        arguments.append("--independent")
     return arguments + [f"--ignore={file}" for file in suite.duplicates]
 
 
