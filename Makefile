@@ -116,7 +116,8 @@ faults: pack ## Run the long tests that kill hooks, machines and disks
 proof: pack ## Check what clients see while actions run under faults (PROOF=list names the cases)
 	@$(AS_ROOT) env PYTHONPATH=src:tests:scripts $(PYTHON) -m integration.consistency $(PROOF)
 
-dist-check: machines ## Run make dist in a fresh clone, and follow the tutorial with its charm
+dist-check: machines ## Run make dist in a fresh clone, deploy its charm, and publish it to a stand-in
+	@$(AS_ROOT) scripts/setup charm-python
 	@$(AS_ROOT) $(PYTHON) scripts/suite.py run dist-check $(PYTEST)
 
 test-all: machines ## Run every test suite, or continue a run that was stopped (hours)

@@ -53,10 +53,17 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 45
     steps:
+      # `charmcraft upload` crashes outside a project. Leave out lib/, or charmcraft would look for
+      # our library on Charmhub, under the classic charm's name.
+      - uses: actions/checkout@v7
+        with:
+          sparse-checkout: .github # and the files in the top folder
+          persist-credentials: false
       - uses: actions/download-artifact@v8
         with:
           pattern: dist-*
           merge-multiple: true
+          path: dist
       - run: sudo snap install --classic charmcraft
       - name: Upload and release
         shell: bash # with pipefail
@@ -65,14 +72,21 @@ jobs:
           CHARM_NAME: ${{ vars.CHARM_NAME }}
           CHARMCRAFT_AUTH: ${{ secrets.CHARMCRAFT_AUTH }}
         run: |
-          revision_of() { charmcraft "$@" --format=json | jq --exit-status .revision; }
+          : "${CHARMCRAFT_AUTH:?Set this secret as docs/contributing/publishing.md says.}"
+          # Upload a file, and print its revision. Charmhub rejects a file that it already has, but
+          # names the revision. So this job can be repeated after a failure.
+          revision_of() {
+            local result known='capture("existing package is: (?<number>[0-9]+)").number'
+            result=$(charmcraft "$@" --format=json) || echo "$result" >&2
+            jq --raw-output ".revision // (.errors[].message | $known)" <<<"$result" | grep .
+          }
           # Charmhub accepts a resource only after a charm that declares it.
           revisions=()
-          for charm in *.charm; do
+          for charm in dist/*.charm; do
             revisions+=("$(revision_of upload "$charm")")
           done
-          etcd=$(revision_of upload-resource "$CHARM_NAME" etcd --filepath=etcd.tar.gz)
-          snapshot=$(revision_of upload-resource "$CHARM_NAME" snapshot --filepath=snapshot.db)
+          etcd=$(revision_of upload-resource "$CHARM_NAME" etcd --filepath=dist/etcd.tar.gz)
+          snapshot=$(revision_of upload-resource "$CHARM_NAME" snapshot --filepath=dist/snapshot.db)
           for revision in "${revisions[@]}"; do
             charmcraft release "$CHARM_NAME" --revision="$revision" --channel="$CHANNEL" \
               --resource="etcd:$etcd" --resource="snapshot:$snapshot"

@@ -1,59 +1,23 @@
-"""`make dist` in a fresh clone of the current commit, and the tutorial with the resulting charm.
-
-The files stay in build/dist-check/.
-"""
+"""The files from `make dist`, and the tutorial with that charm."""
 
 import pathlib
 import shutil
-import subprocess
-import tempfile
 import zipfile
 
 import base_image
 import dist
-import pytest
 import releases
 import yaml
 from cluster_under_test import Cluster
 from reader import Shell, follow
 
-from minijuju.machines import build_root, image, image_recipe
+from integration.publishing.dist_files import FOLDER, NAME, TAG
+from minijuju.machines import build_root, image
 
-NAME = "etcd-dist-check"
-TAG = "dist-check"
-FOLDER = dist.ROOT / "build" / "dist-check"
 IMPORTS = (
     "import charm, keeper.service, commands.etcd_admin, ssl, _cffi_backend, cryptography.x509, "
     "google_crc32c.cext, google._upb._message, grpc, markupsafe._speedups, msgspec, yaml._yaml"
 )
-
-
-@pytest.fixture(scope="module")
-def recipe() -> image_recipe.Recipe:
-    """The recipe of the image that has the Python of the charm's base."""
-    if image_recipe.read(dist.ROOT).distribution != "ubuntu" and not shutil.which("micromamba"):
-        pytest.skip("make dist needs Ubuntu or micromamba")
-    return base_image.ensure()
-
-
-@pytest.fixture(scope="module")
-def charm(recipe) -> pathlib.Path:
-    """The charm from `make dist`. Only the temporary clone gets a tag."""
-    shutil.rmtree(FOLDER, ignore_errors=True)
-    FOLDER.mkdir(parents=True)
-    with tempfile.TemporaryDirectory(dir=FOLDER) as clone:
-        # Let root read another user's checkout.
-        reader = "--upload-pack=git -c 'safe.directory=*' upload-pack"
-        for command in (
-            ["git", "clone", "--quiet", "--no-tags", "--depth=1", reader, dist.ROOT.as_uri(), "."],
-            ["git", "tag", TAG],
-            # A later patch of etcd should fail only test_bundled_releases_are_supported.
-            ["make", "dist", f"NAME={NAME}", "ALLOW_OUTDATED=yes"],
-        ):
-            subprocess.run(command, cwd=clone, check=True, timeout=2000)
-        shutil.copytree(f"{clone}/dist", FOLDER, dirs_exist_ok=True)
-    (file,) = FOLDER.glob(f"{NAME}_ubuntu-*.charm")
-    return file
 
 
 def test_bundled_releases_are_supported():
