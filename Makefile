@@ -21,7 +21,7 @@ ALLOW_OUTDATED :=
 VERSION :=
 
 .DEFAULT_GOAL := help
-.PHONY: help demo demo-down quick test test-all lint static format unit charm-python coverage histories mutants functional clouds releases etcd-tests core core-package core-26-04 dist-check integration juju-four faults proof bench docs pack dist lock etcd-version clean setup setup-tests check-machines machines
+.PHONY: help demo demo-down quick test test-all lint static format unit charm-python coverage histories mutants functional clouds releases etcd-tests core core-package core-26-04 dist-check integration juju-four juju-tests faults proof bench docs pack dist lock etcd-version clean setup setup-tests check-machines machines
 
 ##@ Get started
 
@@ -122,6 +122,10 @@ dist-check: machines ## Run make dist in a fresh clone, deploy its charm, and pu
 
 test-all: machines ## Run every test suite, or continue a run that was stopped (hours)
 	@$(AS_ROOT) $(PYTHON) scripts/all_suites.py
+
+juju-tests: setup ## Run the tests that a real Juju can run on your current controller, or continue
+	@$(AS_OWNER) $(PYTHON) scripts/releases.py bundled
+	@$(AS_OWNER) $(PYTHON) scripts/juju_tests.py
 
 ifneq ($(filter list page,$(BENCH)),)
 bench: setup

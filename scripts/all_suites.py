@@ -3,6 +3,8 @@
 Finished suites are recorded in the repository (`evidence`). The progress within a suite is in
 build/test-all: `run.json` says what is being tested, and each suite has a journal, a log and a
 file of tracebacks. Neither depends on the path of the checkout.
+
+`juju_tests` runs another `Plan` in the same way.
 """
 
 import argparse
@@ -18,7 +20,7 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 import checkout
 import evidence
@@ -58,6 +60,30 @@ That also happens if this script is killed. The command gets 30 seconds to tear 
 """
 
 
+@dataclasses.dataclass(frozen=True)
+class Plan:
+    """The suites of a long run, and where their results go.
+
+    Attributes:
+        target: the make target that starts the run.
+        name: the run's folder in build/.
+        results: the file of results, relative to the checkout.
+        command: runs the suite whose name is appended.
+        arguments: follow that name.
+        subject: what is tested besides the source. Results are valid only for the same subject.
+        env: additional environment variables of the suites.
+    """
+
+    suites: Sequence[str]
+    target: str = "test-all"
+    name: str = "test-all"
+    results: str = "tests/test-all.txt"
+    command: Sequence[str] = ("make", "--no-print-directory")
+    arguments: Sequence[str] = ()
+    subject: Sequence[str] = ()
+    env: Mapping[str, str] = dataclasses.field(default_factory=dict)
+
+
 @dataclasses.dataclass
 class Run:
     """The contents of `run.json`.
@@ -73,11 +99,11 @@ class Run:
 
 
 class Runner:
-    """Runs make targets in a checkout, and keeps their results."""
+    """Runs the suites of a plan in a checkout, and keeps their results."""
 
-    def __init__(self, root: pathlib.Path, targets: Sequence[str], lock: int) -> None:
-        self._root, self._targets, self._lock = root, targets, lock
-        self._folder = root / "build" / "test-all"
+    def __init__(self, root: pathlib.Path, plan: Plan, lock: int) -> None:
+        self._root, self._plan, self._lock = root, plan, lock
+        self._folder, self._results = root / "build" / plan.name, root / plan.results
         self._run = self._load()
         self._record_source()
 
@@ -92,10 +118,12 @@ class Runner:
         record.record_source(self._describe_source(target))
         if target in SINGLE_CHECKS:
             record.plan([target])
-        env = {**os.environ, journal.VARIABLE: str(record.path), "SEED": str(self._run.seed)}
+        env = {**os.environ, **self._plan.env}
+        env |= {journal.VARIABLE: str(record.path), "SEED": str(self._run.seed)}
+        command = [*self._plan.command, target, *self._plan.arguments]
         with log.open("w") as output:
             process = subprocess.Popen(
-                ["bash", "-c", _SUPERVISE, "bash", "make", "--no-print-directory", target],
+                ["bash", "-c", _SUPERVISE, "bash", *command],
                 cwd=self._root,
                 env=env,
                 stdin=subprocess.PIPE,
@@ -115,11 +143,11 @@ class Runner:
             record.record(target, "failed")
         elif target in SINGLE_CHECKS:
             record.record(target, "passed")
-        evidence.write(self._root, self._targets, self.summarize(target))
+        evidence.write(self._results, self._plan.target, self._plan.suites, self.summarize(target))
 
     def summarize(self, target: str) -> evidence.Row:
         """Return a target's row from its journal, or else its committed row if that counts."""
-        record, row = self.open_journal(target), evidence.read(self._root).get(target)
+        record, row = self.open_journal(target), evidence.read(self._results).get(target)
         if row and not record.path.exists():
             same = all(f"(source {self._identify()})" in each for each in row.tested)
             if same or os.environ.get("KEEP") == "1":
@@ -135,11 +163,13 @@ class Runner:
         lines = [f"commit {commit} (source {key})" for key, commit in self._run.sources.items()]
         if len(lines) > 1:
             lines.insert(0, "WARNING These results are from more than one source:")
-        return "\n".join([*lines, sampling.describe(self._run.seed)])
+        if set(SAMPLED) & set(self._plan.suites):
+            lines.append(sampling.describe(self._run.seed))
+        return "\n".join(lines)
 
     def report(self) -> None:
         """Print the table of results."""
-        table = evidence.render(map(self.summarize, self._targets))
+        table = evidence.render(map(self.summarize, self._plan.suites))
         print(f"\n{self.describe()}\n{table}", flush=True)
 
     def _describe_source(self, target: str) -> str:
@@ -148,7 +178,7 @@ class Runner:
 
     def _identify(self) -> str:
         settings = [f"{name}={os.environ[name]}" for name in SETTINGS if os.environ.get(name)]
-        return ", ".join([checkout.hash_source(self._root), *settings])
+        return ", ".join([checkout.hash_source(self._root), *self._plan.subject, *settings])
 
     def _load(self) -> Run:
         """Return the run to continue, or move its results aside and return a new run."""
@@ -158,10 +188,10 @@ class Runner:
             if list(run.sources) == [self._identify()] or os.environ.get("KEEP") == "1":
                 return Run(seed, run.sources) if os.environ.get("SEED") else run
         if self._folder.exists():
-            previous = self._folder.with_suffix(".previous")
+            previous = self._folder.with_name(f"{self._plan.name}.previous")
             shutil.rmtree(previous, ignore_errors=True)
             self._folder.rename(previous)
-            print(f"The source or the variables differ. Moved the earlier results to {previous}.")
+            print(f"The source or the setup differs. Moved the earlier results to {previous}.")
         self._folder.mkdir()
         return Run(seed, {})
 
@@ -206,21 +236,22 @@ def _interrupt(*_: object) -> None:
     raise KeyboardInterrupt
 
 
-def main(root: pathlib.Path, targets: Sequence[str], remove_machines: Callable[[], bool]) -> int:
-    """Run the targets that `SUITES` names, or all. Return 0 if they have all passed."""
+def main(root: pathlib.Path, plan: Plan, remove_machines: Callable[[], bool]) -> int:
+    """Run the suites that `SUITES` names, or all. Return 0 if they have all passed."""
+    targets = plan.suites
     chosen = os.environ.get("SUITES", "").split() or targets
     if unknown := set(chosen) - set(targets):
         raise SystemExit(f"ERROR Unknown suite {min(unknown)}. Choose from: {' '.join(targets)}")
     (root / "build").mkdir(exist_ok=True)
-    with (root / "build" / "test-all.lock").open("w") as lock:
+    with (root / "build" / f"{plan.target}.lock").open("w") as lock:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            print("Waiting for another make test-all in this folder to exit.", flush=True)
+            print(f"Waiting for another make {plan.target} in this folder to exit.", flush=True)
             fcntl.flock(lock, fcntl.LOCK_EX)
         if not remove_machines():
             return 1
-        runner = Runner(root, targets, lock.fileno())
+        runner = Runner(root, plan, lock.fileno())
         print(runner.describe(), flush=True)
         try:
             for number in (signal.SIGINT, signal.SIGTERM):
@@ -238,4 +269,4 @@ def main(root: pathlib.Path, targets: Sequence[str], remove_machines: Callable[[
 
 if __name__ == "__main__":
     argparse.ArgumentParser(description=__doc__).parse_args()
-    sys.exit(main(suite.ROOT, TARGETS, suite.remove_machines))
+    sys.exit(main(suite.ROOT, Plan(TARGETS), suite.remove_machines))

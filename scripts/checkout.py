@@ -11,6 +11,7 @@ _WITHOUT_RESULTS = (
     ":!docs/contributing/proof.md",
     ":!docs/contributing/proof.svg",
     ":!tests/test-all.txt",
+    ":!tests/test-juju-*.txt",
 )
 """Selects all files except the results that tests write."""
 

@@ -1,4 +1,4 @@
-"""The committed results of `make test-all`: a row for each suite that has finished."""
+"""The committed results of a long run, such as tests/test-all.txt: a row for each suite."""
 
 import collections
 import dataclasses
@@ -8,9 +8,8 @@ from collections.abc import Iterable
 
 from journal import Results
 
-FILE = "tests/test-all.txt"
 OUTCOMES = ("passed", "failed", "skipped", "pending")
-_TITLE = "Written by `make test-all`, which continues from these results. Do not edit."
+_TITLE = "Written by `make {}`, which continues from these results. Do not edit."
 _LAYOUT = "{:<14}{:>8}{:>8}{:>9}{:>9}{:>10}  {:<12}{}"
 _ROW = re.compile(r"^(\S+)((?: +\d+){4}) +(\d+):(\d+):(\d+)  (\w+) +(.*)((?:\n    .*)*)", re.M)
 
@@ -65,9 +64,9 @@ def render(rows: Iterable[Row]) -> str:
     return "\n".join([head, *(row.render() for row in (*rows, total))])
 
 
-def read(root: pathlib.Path) -> dict[str, Row]:
-    """Return the rows of the committed file, by suite."""
-    text = (root / FILE).read_text() if (root / FILE).exists() else ""
+def read(file: pathlib.Path) -> dict[str, Row]:
+    """Return the rows of a file of results, by suite."""
+    text = file.read_text() if file.exists() else ""
     return {
         suite: Row(
             suite,
@@ -81,9 +80,9 @@ def read(root: pathlib.Path) -> dict[str, Row]:
     }
 
 
-def write(root: pathlib.Path, suites: Iterable[str], finished: Row) -> None:
-    """Replace the row of one of the suites. A suite without a row is listed as incomplete."""
-    known = {**read(root), finished.suite: finished}
+def write(file: pathlib.Path, target: str, suites: Iterable[str], finished: Row) -> None:
+    """Replace the row of one of a make target's suites. Those without a row are incomplete."""
+    known = {**read(file), finished.suite: finished}
     rows = (known.get(suite) or summarize(suite, Results()) for suite in suites)
-    (root / FILE).parent.mkdir(parents=True, exist_ok=True)
-    (root / FILE).write_text(f"{_TITLE}\n\n{render(rows)}\n")
+    file.parent.mkdir(parents=True, exist_ok=True)
+    file.write_text(f"{_TITLE.format(target)}\n\n{render(rows)}\n")

@@ -12,6 +12,7 @@ import dataclasses
 import json
 import os
 import pathlib
+import shutil
 import subprocess
 import sys
 import time
@@ -132,6 +133,11 @@ _QUICK = Suite(
     ),
     in_memory=True,
 )
+_CORE = _charm_tests("core", "core_refresh")
+# One worker, because nothing is known of the capacity of the controller's cloud.
+_ANY_JUJU = Suite(
+    [], timeout=3600, workers=1, arguments=("-m", "not minijuju", "-p", "pytest_models")
+)
 SUITES = {
     "quick": _QUICK,
     "charm-python": dataclasses.replace(
@@ -153,7 +159,7 @@ SUITES = {
         covered_by="functional",
     ),
     "etcd-tests": Suite(["tests/upstream"], timeout=1800, workers=2 * CLUSTERS, independent=True),
-    "core": Suite(_charm_tests("core", "core_refresh"), timeout=2400, uses_juju=True),
+    "core": Suite(_CORE, timeout=2400, uses_juju=True),
     "core-package": Suite(
         _charm_tests("core"),
         timeout=2400,
@@ -178,6 +184,11 @@ SUITES = {
         duplicates=(f"{_CONFORMANCE}/test_installation.py", f"{_CONFORMANCE}/test_versions.py"),
     ),
     "faults": Suite(_fault_tests(), timeout=3600, workers=CLUSTERS, uses_juju=True, sampled=True),
+    "juju-conform": dataclasses.replace(_ANY_JUJU, paths=[_CONFORMANCE]),
+    "juju-core": dataclasses.replace(_ANY_JUJU, paths=_CORE),
+    "juju-charm": dataclasses.replace(
+        _ANY_JUJU, paths=[path for path in _integration_tests() if path not in _CORE]
+    ),
 }
 
 
@@ -263,6 +274,8 @@ def _environment(suite: Suite) -> dict[str, str]:
     env = {"MINIJUJU_HOME": str(HOME), **os.environ, **suite.env}
     env.pop(VARIABLE, None)  # The code under test must not write to the journal.
     env.pop("PYTHONDONTWRITEBYTECODE", None)  # Tests start thousands of Python processes.
+    if juju := env.get("JUJU_BINARY"):  # On the new PATH, the name `juju` would mean minijuju.
+        env["JUJU_BINARY"] = shutil.which(juju) or os.path.abspath(juju)
     venv = pathlib.Path(sys.executable).parent
     env["PATH"] = f"{ROOT / 'build/bin'}:{venv}:{ROOT / 'build/etcd-bundled'}:{env['PATH']}"
     env["COVERAGE_FILE"] = str(REPORTS / "coverage")

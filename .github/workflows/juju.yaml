@@ -4,6 +4,10 @@ on:
   pull_request:
   workflow_call: # dist.yaml calls this for each push to main and for each tag
   workflow_dispatch:
+    inputs:
+      channel:
+        description: A channel of Juju, such as 3.6/stable, on which to run all of make juju-tests
+        type: string
 
 permissions:
   contents: read
@@ -50,7 +54,11 @@ jobs:
             tests: test_stable_address.py::test_clients_get_load_balancer_address
           - covers: cos-agent
             tests: test_observability.py::test_agent_scrapes_cluster_metrics
-    steps:
+    env:
+      CHANNEL: 3.6/stable
+      SUITES: juju-charm
+      PYTEST: tests/integration/charm/${{ matrix.case.tests }}
+    steps: &juju-tests
       - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # the refresh test packs a released commit
@@ -61,16 +69,37 @@ jobs:
       - name: Bootstrap Juju on LXD
         run: |
           sudo snap install --classic concierge
-          sudo concierge prepare --preset machine --juju-channel 3.6/stable --extra-debs etcd-client
+          sudo concierge prepare --preset machine --juju-channel "$CHANNEL"
           # The preset turns retries off. The charm is written for Juju's default.
           juju model-defaults automatically-retry-hooks=true
-      - run: make setup
       - name: Run the tests
-        env:
-          JUJU_BINARY: /snap/bin/juju
-          TESTS: tests/integration/charm/${{ matrix.case.tests }}
         run: |
           # The Juju snap cannot read /tmp, and Juju asks for amd64 machines by default.
           mkdir -p "$HOME/tmp"
           TMPDIR="$HOME/tmp" MODEL_CONSTRAINTS="arch=$(dpkg --print-architecture)" \
-            .venv/bin/python scripts/suite.py run integration "$TESTS" -n0
+            make juju-tests "SUITES=$SUITES" "PYTEST=$PYTEST"
+      - name: Keep the results
+        if: always()
+        uses: actions/upload-artifact@v7
+        with:
+          name: results-${{ github.job }}-${{ strategy.job-index }}
+          path: |
+            tests/test-juju-*.txt
+            build/test-juju-*
+
+  suites:
+    name: ${{ matrix.suite }} on Juju ${{ inputs.channel }}
+    if: inputs.channel
+    needs: pack
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 350
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [ubuntu-24.04]
+        suite: [juju-conform, juju-core, juju-charm]
+    env:
+      CHANNEL: ${{ inputs.channel }}
+      SUITES: ${{ matrix.suite }}
+      PYTEST: ""
+    steps: *juju-tests

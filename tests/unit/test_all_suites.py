@@ -14,13 +14,14 @@ import time
 import all_suites
 import checkout
 import evidence
+import juju_tests
 import pytest
 import sampling
 import suite
 from journal import Journal
 
 DRIVER = """
-import pathlib, sys
+import os, pathlib, sys
 import all_suites, suite
 
 def remove_machines():
@@ -29,13 +30,16 @@ def remove_machines():
 
 suite.ROOT = pathlib.Path.cwd()
 suite.REPORTS = suite.ROOT / "build"
+singly = "SINGLY" in os.environ
 suite.SUITES = {
-    "first": suite.Suite(["test_a.py", "test_b.py"], workers=0),
+    "first": suite.Suite(["test_a.py", "test_b.py"], workers=0, independent=singly),
     "second": suite.Suite(["."], workers=0, covered_by="first", duplicates=("test_d.py",)),
 }
 if sys.argv[1:]:
     sys.exit(suite.run(sys.argv[1], sys.argv[2:]))
-sys.exit(all_suites.main(suite.ROOT, ["lint", "first", "second"], remove_machines))
+all_suites.SAMPLED = ("second",)
+plan = all_suites.Plan(["lint", "first", "second"])
+sys.exit(all_suites.main(suite.ROOT, plan, remove_machines))
 """
 CONFTEST = """
 import os, pathlib, time
@@ -140,13 +144,13 @@ def test_new_clone_continues_from_the_committed_file(project: Project):
     project.order("a", "pytest.skip('needs Ubuntu')")
     project.order("c", "1 / 0")
     assert project.run()[0] == 1
-    first = evidence.read(project.root)["first"]
+    first = evidence.read(project.root / "tests/test-all.txt")["first"]
     assert (first.counts, first.notes) == ((2, 0, 1, 0), ("1 skipped: needs Ubuntu",))
     assert first.tested[0].startswith(f"{checkout.describe_commit(project.root)} (")
 
     shutil.rmtree(project.state)
     assert project.run() == (0, "a b1 b2 c")  # These are the tests of the second suite.
-    assert evidence.read(project.root)["first"] == first
+    assert evidence.read(project.root / "tests/test-all.txt")["first"] == first
     assert project.row("total") == "7 0 1 0 passed"
 
     shutil.rmtree(project.state)
@@ -189,6 +193,16 @@ def test_failed_teardown_or_crash_repeats_the_file(project: Project, test: str, 
     assert project.run(PYTEST="-n1", SUITES="first")[0] == 1
     assert project.row("first") == "2 1 0 0 failed"
     assert project.run(PYTEST="-n1", SUITES="first") == (0, "b1 b2")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("workers", ["-n0", "-n1"])
+def test_independent_tests_are_repeated_singly(project: Project, workers: str):
+    project.order("b2", "1 / 0")
+    variables = {"PYTEST": workers, "SUITES": "first", "SINGLY": "1"}
+    assert project.run(**variables) == (1, "a b1 b2")
+    assert project.run(**variables) == (0, "b2")
+    assert project.row("first") == "3 0 0 0 passed"
 
 
 @pytest.mark.slow
@@ -274,7 +288,7 @@ def test_incomplete_journal_line_loses_no_other(tmp_path: pathlib.Path):
 
 
 def test_every_suite_is_a_row():
-    assert set(suite.SUITES) - set(all_suites.TARGETS) == {
+    assert set(suite.SUITES) - {*all_suites.TARGETS, *juju_tests.SUITES} == {
         "charm-python",
         "core",
         "coverage",

@@ -23,6 +23,12 @@ def test_real_juju_workflow_covers_every_endpoint():
         assert "pytestmark = pytest.mark.minijuju" not in source
 
 
+def test_real_juju_workflow_runs_the_documented_command():
+    jobs = yaml.safe_load((ROOT / ".github/workflows/juju.yaml").read_text())["jobs"]
+    for name in ("test", "suites"):
+        assert any("make juju-tests" in step.get("run", "") for step in jobs[name]["steps"])
+
+
 def test_push_to_main_is_released_after_real_juju_tests():
     workflow = yaml.safe_load((ROOT / ".github/workflows/dist.yaml").read_text())
     triggers = workflow[True]  # YAML reads the key `on` as a boolean.
