@@ -21,7 +21,7 @@ ALLOW_OUTDATED :=
 VERSION :=
 
 .DEFAULT_GOAL := help
-.PHONY: help demo demo-down quick test test-all lint static format unit charm-python coverage histories mutants functional clouds releases etcd-tests core core-package core-26-04 dist-check integration juju-four juju-tests faults proof bench docs pack dist lock etcd-version clean setup setup-tests check-machines machines
+.PHONY: help demo demo-down quick test test-all lint static format unit charm-python coverage histories mutants functional clouds releases etcd-tests core core-awkward core-package core-26-04 dist-check integration juju-four juju-tests faults proof bench docs pack dist lock etcd-version clean setup setup-tests check-machines machines
 
 ##@ Get started
 
@@ -96,6 +96,9 @@ etcd-tests: machines ## Run etcd's own end-to-end tests against each bundled rel
 
 core: pack ## Run the tests on real machines that are part of make test
 	@$(AS_ROOT) $(PYTHON) scripts/suite.py run core $(PYTEST)
+
+core-awkward: pack ## Run the core tests with the late and missing hooks of a slow Juju (SEED=7)
+	@$(AS_ROOT) $(PYTHON) scripts/suite.py run core-awkward $(PYTEST)
 
 core-package: pack ## Run the everyday operations on real machines with etcd-source=package
 	@$(AS_ROOT) $(PYTHON) scripts/suite.py run core-package $(PYTEST)

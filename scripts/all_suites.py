@@ -30,7 +30,8 @@ import suite
 
 TARGETS = (
     *("lint", "unit", "histories", "functional", "clouds", "releases", "etcd-tests"),
-    *("dist-check", "core-package", "core-26-04", "integration", "juju-four", "faults", "proof"),
+    *("dist-check", "core-awkward", "core-package", "core-26-04", "integration", "juju-four"),
+    *("faults", "proof"),
 )
 """The make targets to run. `core` is part of `integration`."""
 SINGLE_CHECKS = ("lint",)
@@ -38,7 +39,7 @@ SINGLE_CHECKS = ("lint",)
 SAMPLED = ("faults", "proof")
 SETTINGS = (
     *("PYTEST", "PYTEST_ADDOPTS", "CHECK", "PROOF", "SEED", "EXHAUSTIVE", "EXPLORE", "MOMENTS"),
-    *("FUZZ_SECONDS", "FUZZ_SEED", "JUJU_BINARY", "JUJU_AGENT_VERSION"),
+    *("FUZZ_SECONDS", "FUZZ_SEED", "JUJU_BINARY", "JUJU_AGENT_VERSION", "MINIJUJU_AWKWARD"),
     *("ETCD_CHARM", "ETCD_RELEASES", "ETCD_SOURCE"),
 )
 """The variables that change what is tested. Results are valid only for the same values."""
@@ -174,6 +175,8 @@ class Runner:
 
     def _describe_source(self, target: str) -> str:
         faults = f", {sampling.describe(self._run.seed)}" if target in SAMPLED else ""
+        if target in suite.SUITES and suite.SUITES[target].awkward:
+            faults = f", SEED={self._run.seed}"
         return f"{checkout.describe_commit(self._root)} (source {self._identify()}){faults}"
 
     def _identify(self) -> str:

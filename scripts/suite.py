@@ -52,6 +52,7 @@ class Suite:
         python: the interpreter that runs pytest.
         coverage: measure and print the branch coverage of src/.
         sampled: the tests choose their faults with `sampling`.
+        awkward: minijuju runs in its awkward mode, with the seed from `sampling`.
         duplicates: files that `make test-all` leaves out, because another suite runs them in the
             same way.
         covered_by: `make test-all` leaves out the tests that have the same ID in this suite,
@@ -70,6 +71,7 @@ class Suite:
     python: str = sys.executable
     coverage: bool = False
     sampled: bool = False
+    awkward: bool = False
     duplicates: tuple[str, ...] = ()
     covered_by: str = ""
     independent: bool = False
@@ -160,6 +162,7 @@ SUITES = {
     ),
     "etcd-tests": Suite(["tests/upstream"], timeout=1800, workers=2 * CLUSTERS, independent=True),
     "core": Suite(_CORE, timeout=2400, uses_juju=True),
+    "core-awkward": Suite(_CORE, timeout=3600, uses_juju=True, awkward=True),
     "core-package": Suite(
         _charm_tests("core"),
         timeout=2400,
@@ -223,6 +226,9 @@ def run(name: str, arguments: list[str]) -> int:
         seed = sampling.read_seed()
         env["SEED"] = str(seed)
         print(f"== {sampling.describe(seed)}", flush=True)
+    if suite.awkward:
+        env["MINIJUJU_AWKWARD"] = str(sampling.read_seed())
+        print(f"== awkward minijuju (SEED={env['MINIJUJU_AWKWARD']})", flush=True)
     started = time.monotonic()
     try:
         with raised_priority() if suite.uses_juju else contextlib.nullcontext():

@@ -16,7 +16,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [unit, functional, clouds, releases, etcd-tests, core-package, integration, juju-four, faults, histories, proof]
+        target: [unit, functional, clouds, releases, etcd-tests, core-awkward, core-package, integration, juju-four, faults, histories, proof]
     steps:
       - uses: actions/checkout@v7
         with:

@@ -33,12 +33,13 @@ suite.REPORTS = suite.ROOT / "build"
 singly = "SINGLY" in os.environ
 suite.SUITES = {
     "first": suite.Suite(["test_a.py", "test_b.py"], workers=0, independent=singly),
+    "third": suite.Suite(["test_c.py"], workers=0, awkward=True),
     "second": suite.Suite(["."], workers=0, covered_by="first", duplicates=("test_d.py",)),
 }
 if sys.argv[1:]:
     sys.exit(suite.run(sys.argv[1], sys.argv[2:]))
 all_suites.SAMPLED = ("second",)
-plan = all_suites.Plan(["lint", "first", "second"])
+plan = all_suites.Plan(os.environ.get("PLAN", "lint first second").split())
 sys.exit(all_suites.main(suite.ROOT, plan, remove_machines))
 """
 CONFTEST = """
@@ -66,7 +67,7 @@ def cluster(request):
 FILES = {
     ".gitignore": "build\n__pycache__\n",
     "Makefile": "lint:\n\techo lint >>build/ran; ! cat build/lint\n"
-    f"first second:\n\t{sys.executable} driver.py $@ $(PYTEST)\n",
+    f"first second third:\n\t{sys.executable} driver.py $@ $(PYTEST)\n",
     "pytest.ini": "[pytest]\naddopts = --disable-plugin-autoload -p xdist -p timeout\n",
     "driver.py": DRIVER,
     "conftest.py": CONFTEST,
@@ -79,7 +80,7 @@ HANG = "pathlib.Path('build/machine').touch(); time.sleep(200)"
 
 
 class Project:
-    """A git checkout with three tiny suites."""
+    """A git checkout with tiny suites."""
 
     def __init__(self, root: pathlib.Path) -> None:
         self.root, self.state, self.output = root, root / "build/test-all", ""
@@ -203,6 +204,14 @@ def test_independent_tests_are_repeated_singly(project: Project, workers: str):
     assert project.run(**variables) == (1, "a b1 b2")
     assert project.run(**variables) == (0, "b2")
     assert project.row("first") == "3 0 0 0 passed"
+
+
+@pytest.mark.slow
+def test_awkward_suite_gets_the_seed_that_its_row_names(project: Project):
+    project.order("c", "assert os.environ['MINIJUJU_AWKWARD'] == '0'")
+    assert project.run(PLAN="third", SEED="0") == (0, "c")
+    (tested,) = evidence.read(project.root / "tests/test-all.txt")["third"].tested
+    assert tested.endswith(", SEED=0")
 
 
 @pytest.mark.slow
