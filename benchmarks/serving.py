@@ -138,10 +138,11 @@ def prepare(side: Side, workload: Workload) -> Iterator[Callable[[], Round]]:
 def alternate(charm: Side, baseline: Side, workload: Workload) -> list[tuple[Round, Round]]:
     """Return pairs of rounds, the charm's first. Every second pair runs in the opposite order."""
     with prepare(charm, workload) as ours, prepare(baseline, workload) as theirs:
-        return [
-            (theirs(), ours())[::-1] if number % 2 else (ours(), theirs())
-            for number in range(_ROUNDS)
-        ]
+        pairs: list[tuple[Round, Round]] = []
+        for number in range(_ROUNDS):
+            first, second = (theirs(), ours()) if number % 2 else (ours(), theirs())
+            pairs.append((second, first) if number % 2 else (first, second))
+        return pairs
 
 
 def summarize(

@@ -134,7 +134,7 @@ def render_start_script() -> str:
         listening=listening.RUNNING,
         unchecked=UNCHECKED_CONFIG,
         joined=JOINED_CONFIG,
-        split_ports_from=versions.SPLIT_PORTS_FROM,
+        split_ports_from=" ".join(versions.dotted(v[1:]) for v in versions.SPLIT_PORTS_FROM),
         small_database=blocking.SMALL_DATABASE,
     )
 

@@ -39,7 +39,7 @@ class Streams:
 
     def open(self, count: int, path: str, message: bytes) -> None:
         headers = {":method": "POST", ":scheme": "https", ":authority": "etcd", ":path": path}
-        headers |= {"content-type": "application/grpc", "te": "trailers"}
+        headers |= {"content-type": "application/grpc"}
         for _ in range(count):
             self.ids.append(self.http.get_next_available_stream_id())
             self.http.send_headers(self.ids[-1], list(headers.items()))

@@ -152,7 +152,7 @@ OTHER_FILES = {
     "certificates and the CRL": "store.publish manager._write_crl operator_clients.server_ca"
     " https.connect trust_check peer_server._check_not_revoked peer_transfer.fetch"
     " process._prepared",
-    "what the start script writes": "service.needs_restart",
+    "what the start script writes": "service.needs_restart listening.read",
     "data, archives and reports": "dry_run._copy recorder.put unpacker._scan_zip"
     " diff.create_private report_sections ownership.may_hold_data mirror._mark_unusable",
     "the conversion of old files": "keeper_inputs._read_old machine_state.record_listening_urls",
