@@ -448,9 +448,10 @@ restart:
       type: boolean
       default: false
       description: |
-        Reboot the machines instead, with everything else on them. Each waits until every member is
-        healthy. With one or two units, etcd is down during each reboot. A restart without this
-        cancels the reboots that have not begun.
+        Reboot the machines instead, with everything else on them. Each waits for healthy members,
+        apt and a needed backup. Refused if a machine hosts Juju's LXD containers. With one or two
+        units, etcd is down during each reboot. A restart without this cancels the reboots that
+        have not begun.
   additionalProperties: false
 
 move-leader:

@@ -18,7 +18,7 @@ TASKS = {
     "size-recorder": "Records the size and the revision, for `usage` and `undelete`.",
     "disk-watch": "Names a slow disk in the status.",
     "crash-watch": "Records the crashes of etcd.",
-    "reboot-watch": "Notices that updated packages ask for a reboot.",
+    "reboot-watch": "Notices that updated packages ask for a reboot, or containers rule one out.",
     "fencing": "Stops this member if the cluster is restored without it.",
     "metrics-port": "Starts `metrics`, which serves metrics on this machine.",
     "remote-metrics-port": "Starts `remote-metrics`, which serves other machines.",
@@ -180,6 +180,14 @@ STATE_FILES = {
     "/run/etcd-charm/export-fingerprint": (
         "The fingerprint of a current export, for `health`.",
         "`health` shows none until the next full reconcile.",
+    ),
+    "/run/etcd-charm/reboot-asked": (
+        "The ID of the round for which the unit has asked Juju to reboot this boot.",
+        "The unit asks again.",
+    ),
+    "/run/etcd-charm/resume": (
+        "Lets a timer start etcd, if the machine stays up after etcd was stopped for a reboot.",
+        "The next hook starts etcd.",
     ),
     "/run/etcd-charm/reported-release": (
         "The release whose version `juju status` shows.",

@@ -29,6 +29,7 @@ from etcd.release import dry_run
 from etcd.server import config_check
 from hook.backups import last_writes, related_remote
 from hook.context import settings
+from hook.reconcile import reboot
 from hook.standby import orders
 from keeper.archiver import poller, spool, start
 from keeper.backups import verifier
@@ -273,6 +274,12 @@ def timeouts() -> Rows:
             "For a quorum, before it counts as lost",
             f"{duration(POLICY.quorum_wait)}, or three times `election-timeout` if that is longer",
         ),
+        ("For apt or a needed backup, before the reboots end", duration(POLICY.reboot_delay)),
+        (
+            "For a reboot that Juju has accepted, before etcd starts again",
+            duration(reboot.RESUME_AFTER),
+        ),
+        ("From the next hook, before the reboots end", duration(POLICY.reboot_start)),
         ("For a machine that reboots, before it counts as overdue", duration(POLICY.reboot_wait)),
         (
             "For a stuck learner, before it is added again",

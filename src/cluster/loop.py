@@ -75,6 +75,7 @@ class ScheduleHook(msgspec.Struct, frozen=True):
 _FOLLOW_UP_STEPS = (
     steps.RecordRole,
     steps.RecordUpgrade,
+    steps.RecordReboots,
     steps.EnableDowngrade,
     steps.DryRun,
     steps.Rotate,

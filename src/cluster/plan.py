@@ -14,7 +14,7 @@ import msgspec
 from msgspec import structs
 
 from cluster import pause
-from cluster.analysis import data_gate, queries, reboots
+from cluster.analysis import data_gate, queries
 from cluster.analysis.data_gate import DataVerdict
 from cluster.ca import rotation
 from cluster.model import generation
@@ -43,11 +43,12 @@ from cluster.rules import (
     leave,
     local_member,
     outdated_record,
+    reboot_round,
     restore,
     rolling_restart,
     stalls,
 )
-from cluster.status import advisories, degraded, messages
+from cluster.status import advisories, degraded, messages, reboot_messages
 from cluster.takeover import rules as takeover
 from cluster.upgrade import direct_switch, release_transfer, rollout
 
@@ -135,6 +136,7 @@ RULES: tuple[tuple[Rule, set[tuple[bool, bool]], Modes], ...] = (
     (rollout.advance, RECORDS, Modes(OWN, paused=WAITS)),
     (rollout.begin, RECORDS, Modes(OWN, paused=WAITS)),
     (rollout.enable_downgrade, RECORDS, Modes(OWN, paused=WAITS)),
+    (reboot_round.record_boots, RECORDS, Modes(OWN, paused=RUNS)),
     (rolling_restart.grant_lock, RECORDS, Modes(OWN, PROMOTION, paused=WAITS)),
     (takeover.grant_lock, LEADER, Modes(TAKEOVER, paused=WAITS)),
     # The Juju leader's changes to a cluster that has old members.
@@ -179,6 +181,7 @@ RULES: tuple[tuple[Rule, set[tuple[bool, bool]], Modes], ...] = (
     (takeover.join_old_cluster, UNIT, Modes(TAKEOVER, paused=WAITS)),
     (rollout.dry_run, UNIT, Modes(OWN, paused=WAITS)),
     (rolling_restart.replace_marked_member, UNIT, Modes(OWN, paused=WAITS)),
+    (reboot_round.end_round, UNIT, Modes(OWN, paused=RUNS)),
     (rolling_restart.reboot, UNIT, Modes(OWN, paused=WAITS)),
     (rolling_restart.restart, UNIT, Modes(OWN, TAKEOVER, PROMOTION, paused=WAITS)),
     (local_member.retry_start, UNIT, Modes(OWN, PROMOTION, paused=WAITS)),
@@ -204,7 +207,7 @@ def plan(view: View) -> Plan:
         steps = (ScheduleReconcile(SLOW),) if withheld else _schedule_poll(view, state)
     advice = advisories.list_advisories(view) if state is State.HEALTHY else ()
     if state is State.STANDBY:
-        advice = tuple(reboots.list_advisories(view))
+        advice = tuple(reboot_messages.list_advisories(view))
     return Plan(steps, state, message, keys, withheld, (*advisories.check_builds(view), *advice))
 
 
@@ -229,6 +232,8 @@ def _needs_polling(view: View, state: State) -> bool:
         return False
     if view.mode.stage in _IDLE_STAGES:
         return state is State.INSTALLING or bool(takeover.join_problem(view))
+    if reboot_round.needs_polling(view):
+        return True
     if view.mode.paused and state in (State.HEALTHY, State.UPGRADING, State.TAKEOVER_SERVING):
         return False
     if state is State.TAKEOVER_SERVING:
@@ -358,5 +363,6 @@ def timer_keys(view: View) -> tuple[str, ...]:
     elif join.may_join(view):
         keys.append(join.queue_timer_key(view))
     keys += rolling_restart.timer_keys(view)
+    keys += reboot_round.timer_keys(view)
     # An upgrade must not time out while the pause keeps it from making progress.
     return (*keys, *(() if view.mode.paused else rollout.timer_keys(view)))

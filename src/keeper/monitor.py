@@ -236,17 +236,21 @@ class AuthWatch:
 
 
 class RebootWatch:
-    """Triggers a hook when packages ask for a reboot, so that `health` on every unit says so."""
+    """Triggers a hook when packages ask for a reboot, or when containers rule one out.
+
+    `health` and `restart` learn both from the units' reports.
+    """
 
     def __init__(self, trigger_hook: Callable[[], object]) -> None:
         self._trigger_hook = trigger_hook
-        self._outdated = False
+        self._facts = (False, False)
 
-    def poll(self, _: keeper_files.Inputs) -> None:
-        """Trigger a hook if the request has appeared or disappeared."""
-        if (outdated := boot.is_outdated()) != self._outdated:
+    def poll(self, inputs: keeper_files.Inputs) -> None:
+        """Trigger a hook if either fact has changed."""
+        model_uuid = inputs.config.identity.model_uuid
+        if (facts := (boot.is_outdated(), boot.hosts_containers(model_uuid))) != self._facts:
             self._trigger_hook()
-            self._outdated = outdated
+            self._facts = facts
 
 
 class CrashWatch:

@@ -25,6 +25,8 @@ apt refuses to work until the journal is empty.
 """
 _CONFIGURE_TIMEOUT = 600.0  # seconds
 _LOCKS = ("/var/lib/dpkg/lock-frontend", "/var/lib/apt/lists/lock")
+_DPKG_LOCKS = ("/var/lib/dpkg/lock-frontend", "/var/lib/dpkg/lock")
+_UNATTENDED_LOCK = "/run/unattended-upgrades.lock"
 LOCK_TIMEOUT = 60  # seconds that a hook waits for another program to release apt's locks
 
 
@@ -90,6 +92,16 @@ def is_available(package: str) -> bool:
     """Return whether the package lists offer a version to install."""
     result = processes.run_tool(["apt-cache", "policy", package]).stdout
     return "Candidate:" in result and "Candidate: (none)" not in result
+
+
+def is_changing_packages() -> bool:
+    """Return whether dpkg is running, or a program such as apt that runs it several times."""
+    return any(map(_is_locked, _DPKG_LOCKS))
+
+
+def is_upgrading_unattended() -> bool:
+    """Return whether `unattended-upgrade` is running. It releases dpkg's locks between steps."""
+    return _is_locked(_UNATTENDED_LOCK)
 
 
 def dpkg_in_progress() -> bool:

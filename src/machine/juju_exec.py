@@ -12,7 +12,6 @@ import pathlib
 import shlex
 import shutil
 import subprocess
-import time
 import types
 from collections.abc import Mapping
 
@@ -76,19 +75,8 @@ def schedule_hook(seconds: float, unit: str) -> None:
     if seconds <= 0:
         trigger_hook()
         return
-    command = processes.with_clean_environment(["/usr/bin/touch", str(DUE)])
-    processes.check_output(
-        [
-            "systemd-run",
-            "--quiet",
-            "--collect",
-            f"--on-active={max(seconds, 0.1):.3f}s",
-            "--timer-property=AccuracySec=100ms",
-            f"--unit={_timer_prefix(unit)}-{time.time_ns()}",
-            f"--description=Request a scheduled hook of {unit}",
-            *command,
-        ]
-    )
+    touch = ["/usr/bin/touch", str(DUE)]
+    systemd.run_later(_timer_prefix(unit), seconds, touch, f"Request a scheduled hook of {unit}")
 
 
 def trigger_hook() -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import pathlib
 import subprocess
+import time
 from collections.abc import Mapping
 
 import errors
@@ -62,6 +63,26 @@ def _find_cgroup(name: str) -> pathlib.Path:
     """Return a service's control group, which is in the root slice or else in `SLICE`."""
     top = SLICE.parent / name
     return top if top.is_dir() else SLICE / name
+
+
+def run_later(prefix: str, seconds: float, command: list[str], description: str) -> None:
+    """Run a command after `seconds`, with a transient timer whose name begins with `prefix`.
+
+    Raises:
+        errors.ToolError: systemd rejected the timer.
+    """
+    processes.check_output(
+        [
+            "systemd-run",
+            "--quiet",
+            "--collect",
+            f"--on-active={max(seconds, 0.1):.3f}s",
+            "--timer-property=AccuracySec=100ms",
+            f"--unit={prefix}-{time.time_ns()}",
+            f"--description={description}",
+            *processes.with_clean_environment(command),
+        ]
+    )
 
 
 def service_has_cgroup(name: str) -> bool:

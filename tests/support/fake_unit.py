@@ -56,6 +56,7 @@ class Peers:
         last_restore: the last confirmed restore.
         unit_extras: the `extras` in each unit's databag.
         leader: this unit is the Juju leader.
+        reboots: the request to reboot the machines.
     """
 
     name: str = NAME
@@ -78,6 +79,7 @@ class Peers:
     old_ca_bundles: tuple[bytes, bytes] = (b"", b"")
     role: RoleRecord = dataclasses.field(default_factory=RoleRecord)
     deployment: str = "01234567-89ab:0"
+    reboots: view.RebootRequest | None = None
 
     def role_record(self) -> RoleRecord:
         return self.role
@@ -121,8 +123,8 @@ class Peers:
             self.app_state[key] = value
         return self.app_state != before
 
-    def reboot_request(self) -> None:
-        return None
+    def reboot_request(self) -> view.RebootRequest | None:
+        return self.reboots
 
     def restart_lock(self) -> RestartLock:
         return self.granted

@@ -38,6 +38,7 @@ class Topic(enum.Enum):
     FAULTY_BUILD = "faulty-build"
     SLOW_DISK = "slow-disk"
     CRASHES = "crashes"
+    FAILED_REBOOT = "failed-reboot"
     DATA_IN_MEMORY = "data-in-memory"
     LOW_MEMORY = "low-memory"
     WEAK_PASSPHRASE = "weak-passphrase"  # noqa: S105

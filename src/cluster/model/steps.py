@@ -14,9 +14,9 @@ import msgspec
 from cluster.model.generation import Generation
 from cluster.model.role_record import Promotion, RoleRecord
 from cluster.model.rotation_record import RotationStage
-from cluster.model.unit_record import ReleaseOffer
+from cluster.model.unit_record import RebootFailure, ReleaseOffer
 from cluster.model.upgrade_record import Upgrade
-from cluster.model.view import Alarm
+from cluster.model.view import Alarm, RebootRequest
 
 
 class Step(msgspec.Struct, frozen=True):
@@ -210,11 +210,25 @@ class StopKeeper(Step, frozen=True):
 class Reboot(Step, frozen=True):
     """Stop etcd, and have Juju reboot the machine after this hook. The restart lock stays held.
 
-    Juju can take minutes to begin. With etcd stopped, every unit knows that the member is away.
+    With etcd stopped, every unit knows that the member is away. If the machine stays up, systemd
+    starts etcd again, and the unit reports `RebootObstacle.NOT_REBOOTED`.
     """
 
     ends_hook: ClassVar[bool] = True
     final: ClassVar[bool] = True
+
+
+class EndReboots(Step, frozen=True):
+    """Publish that this unit ends the round of reboots. No further machine reboots."""
+
+    needs_etcd: ClassVar[bool] = False
+    failure: RebootFailure
+
+
+class RecordReboots(_Publish, frozen=True):
+    """Leader: publish the request for reboots, with the boots that units have since reported."""
+
+    request: RebootRequest
 
 
 class ReleaseLock(Step, frozen=True):

@@ -71,16 +71,45 @@ class RestartLock(msgspec.Struct, frozen=True):
         return unit.name == self.unit and unit.progress.released_lock < self.number
 
 
+class RebootObstacle(enum.Enum):
+    """What keeps a machine from rebooting; see `cluster.analysis.reboots`. Values are stored."""
+
+    NOT_REBOOTED = "not-rebooted"  # the unit has asked Juju, and the machine is still up
+    CONTAINERS = "containers"  # Juju would stop the machine's containers, and then not reboot
+    OLD_JUJU = "old-juju"  # Juju would only restart its agent
+    UNATTENDED_UPGRADES = "unattended-upgrades"
+    DPKG = "dpkg"
+    INTERRUPTED_DPKG = "interrupted-dpkg"  # a new kernel may be only half installed
+    BACKUP = "backup"
+
+    @property
+    def is_lasting(self) -> bool:
+        """Whether waiting cannot help."""
+        return self in (RebootObstacle.CONTAINERS, RebootObstacle.OLD_JUJU)
+
+
+class RebootFailure(msgspec.Struct, frozen=True):
+    """Why a unit has ended a round of reboots. `request` is the round's `RebootRequest.id`."""
+
+    request: str
+    cause: RebootObstacle
+
+
 class Boot(msgspec.Struct, frozen=True):
     """The current boot of a unit's machine.
 
     Attributes:
         id: a random ID that changes when the machine reboots, "" if the unit has published none.
         outdated: updated packages ask for a reboot.
+        obstacle: what keeps this machine from rebooting. Unless the obstacle is lasting, it is
+            reported only while a request covers this boot.
+        needs_backup: the unit's keeper reports that a backup is needed at once.
     """
 
     id: str = ""
     outdated: bool = False
+    obstacle: RebootObstacle | None = None
+    needs_backup: bool = False
 
 
 class Ahead(msgspec.Struct, frozen=True):
@@ -218,12 +247,15 @@ class ProgressReport(msgspec.Struct, frozen=True):
         released_lock: number of the last `RestartLock` that it has released.
         joins: its attempts to join within the last hour, since it was last a voter.
         failure: why it could not prepare or start a generation.
+        reboot_failure: the last round of reboots that it has ended. This outlives a reboot by
+            hand, which must not make the round continue.
     """
 
     last_started: int = 0
     released_lock: int = 0
     joins: int = 0
     failure: Failure | None = None
+    reboot_failure: RebootFailure | None = None
 
     def failure_of(self, token: str) -> Failure | None:
         """Return why the unit could not prepare or start the generation `token`, or None."""

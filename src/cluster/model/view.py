@@ -10,6 +10,7 @@ import functools
 from typing import TYPE_CHECKING, ClassVar, NamedTuple
 
 import msgspec
+from msgspec import structs
 
 import records
 from cluster.model import versions
@@ -19,6 +20,8 @@ from cluster.model.rotation_record import Overlap
 from cluster.model.unit_record import DiskFacts, Fault, RestartLock, StoredMembers, Unit
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from cluster.model.generation import Generation, SourceDetail
     from cluster.model.repair import Repair
     from cluster.model.rotation_record import Rotation
@@ -43,12 +46,32 @@ class RebootRequest(msgspec.Struct, frozen=True):
     Attributes:
         generation: the number of the committed generation at that time.
         units: the units at that time.
-        boots: the `Boot.id` of each of those units.
+        boots: the `Boot.id` of each of those units, except for the `unreported` ones.
+        id: a random ID of this request.
+        unreported: the units whose `Boot.id` has not reached the Juju leader yet.
     """
 
     generation: int
     units: tuple[str, ...]
     boots: tuple[str, ...]
+    id: str = ""
+    unreported: tuple[str, ...] = ()
+
+    @classmethod
+    def create(cls, generation: int, units: Sequence[Unit], request_id: str) -> RebootRequest:
+        """Return a request to reboot the machines of these units."""
+        names = tuple(unit.name for unit in units)
+        return cls(generation, names, (), request_id, unreported=names).with_boots(units)
+
+    def with_boots(self, units: Sequence[Unit]) -> RebootRequest:
+        """Return the request with the boots of those `unreported` units that now report one."""
+        known = {u.name: u.boot.id for u in units if u.name in self.unreported and u.boot.id}
+        unreported = tuple(name for name in self.unreported if name not in known)
+        return structs.replace(self, boots=(*self.boots, *known.values()), unreported=unreported)
+
+    def covers(self, unit: str, boot: str) -> bool:
+        """Return whether the unit's machine must reboot, given the ID of its current boot."""
+        return boot in self.boots or unit in self.unreported
 
 
 class Fenced(msgspec.Struct, frozen=True):
@@ -272,6 +295,9 @@ class Policy(msgspec.Struct, frozen=True):
             its database is added.
         queue_wait: how long a joining unit waits for each unit ahead of it in the queue.
         quorum_wait: how long a quorum may fail to respond before it counts as lost.
+        reboot_delay: how long apt or a needed backup may hold up a round of reboots.
+        reboot_start: how long a unit that has asked Juju for a reboot may still run hooks before
+            it ends the round. Another charm's hook can delay the reboot.
         reboot_wait: how long a reboot may take before the status calls the machine overdue.
         join_limit: how often in an hour a unit may fail to join, or have its data replaced.
         recover_quorum_loss: recover from a surviving disk automatically.
@@ -290,6 +316,8 @@ class Policy(msgspec.Struct, frozen=True):
     confirm_deadline: float = 300.0
     queue_wait: float = 30.0
     quorum_wait: float = 60.0
+    reboot_delay: float = 1800.0
+    reboot_start: float = 120.0
     reboot_wait: float = 600.0
     join_limit: int = 3
     recover_quorum_loss: bool = False

@@ -207,8 +207,11 @@ def _drain_time_left(view: View, member: Member) -> float:
 
 def _should_release_lock(view: View) -> bool:
     """Return whether this unit does not need the lock, or has waited too long to use it."""
+    own = queries.own_unit(view)
+    if reboots.has_asked_juju(view, own):
+        return False  # The machine may still go down at any time.
     late = view.elapsed(queries.lock_timer_key(view)) > view.policy.quorum_wait
-    return late or not wants_lock(view, queries.own_unit(view))
+    return late or not wants_lock(view, own)
 
 
 def _is_isolated_by_move(view: View, member: Member) -> bool:

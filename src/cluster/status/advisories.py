@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from cluster.analysis import queries, reboots, wording, zones
+from cluster.analysis import queries, wording, zones
 from cluster.ca import rotation
 from cluster.model import advisory, versions
 from cluster.model.advisory import Advisory, Topic
 from cluster.model.view import View
-from cluster.status import repairs
+from cluster.status import reboot_messages, repairs
 from cluster.upgrade import rollout
 
 
@@ -18,7 +18,7 @@ def list_advisories(view: View) -> tuple[Advisory, ...]:
     return advisory.rank(
         [
             *(Advisory(Topic.ROTATION, each) for each in rotation.describe_progress(view)),
-            *reboots.list_advisories(view),
+            *reboot_messages.list_advisories(view),
             *_check_restarts(view),
             Advisory(Topic.REPAIR, repairs.status_note(view)),
             *_check_release(view),

@@ -26,7 +26,7 @@ from cluster.model.mode import Operation, Role, Stage
 from cluster.model.unit_record import Fault
 from cluster.model.view import Service, View
 from cluster.rules import alarms, bootstrap, join, leave, restore, stalls
-from cluster.status import degraded, takeover
+from cluster.status import degraded, reboot_messages, takeover
 from cluster.upgrade import direct_switch, rollout
 from values import juju_run
 
@@ -720,7 +720,8 @@ def _describe_cluster(view: View) -> Status:
             f"Bootstrapping the cluster. Waiting for {wording.join_names(starting)} to start"
         )
     if problems := degraded.list_problems(view):
-        return State.DEGRADED, "; ".join(filter(None, (*problems, reboots.describe_wait(view))))
+        waiting = reboot_messages.describe_wait(view)
+        return State.DEGRADED, "; ".join(filter(None, (*problems, waiting)))
     if queries.takeover_phase(view) is TakeoverPhase.SWITCHING:
         return State.TAKEOVER, takeover.describe_switch(view)
     if progress := rollout.describe_progress(view):

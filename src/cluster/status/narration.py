@@ -37,6 +37,8 @@ SENTENCES: dict[type[steps.Step], str] = {
     steps.Restart: "Restarting etcd to apply changes that it reads only at start-up",
     steps.StopKeeper: "Stopping etcd-keeper, so that another unit takes over the backups",
     steps.Reboot: "Stopping etcd and rebooting the machine, as the `restart` action asked",
+    steps.EndReboots: "Ending the round of reboots early ({step.failure.cause.value})",
+    steps.RecordReboots: "Adding the units that have now reported to the round of reboots",
     steps.ReleaseLock: "Releasing the restart lock",
     steps.AddLearner: "Adding this unit to the cluster as a learner, at {step.peer_url}",
     steps.Promote: "Promoting the learner {member} to a voter",

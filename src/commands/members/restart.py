@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import secrets
+from collections.abc import Sequence
 from typing import Any
 
 import errors
-from cluster.analysis import absence, reboots, wording
-from cluster.model.mode import RESTORES, Operation, Stage
-from cluster.model.view import RebootRequest
+from cluster.analysis import absence, wording
+from cluster.model.view import Member, RebootRequest
+from cluster.status import reboot_messages
 from commands.framework import registry
 from commands.framework.action_base import ActionError, ActionHost
 from hook.reconcile import fast_path
@@ -24,7 +26,7 @@ def _restart(host: ActionHost, reboot: bool) -> dict[str, Any]:
     request = peers.reboot_request()
     peers.set_reboot_request(None)
     message = _start_rolling_restart(host)
-    if request and any(unit.boot.id in request.boots for unit in peers.units()):
+    if request and any(request.covers(unit.name, unit.boot.id) for unit in peers.units()):
         message += ". The reboots that had not begun are cancelled"
     return {"message": message}
 
@@ -51,29 +53,24 @@ def _start_reboots(host: ActionHost) -> dict[str, Any]:
     """
     peers = host.node.peers
     record, units = peers.generation(), peers.units()
-    if host.mode.paused:
-        resume = wording.resume_command(host.application)
-        raise ActionError(f"No machine was rebooted, because the charm is paused. Run {resume}")
     if len(units) < absence.REDUNDANT and procfs.is_in_memory(host.node.root.path):
         raise ActionError(
             "No machine was rebooted, because a reboot would erase the data, which is in memory. "
             "Add a unit whose data is on a disk, then remove this unit"
         )
-    if (obstacle := _find_obstacle(host)) or record is None:
-        raise ActionError(
-            f"No machine was rebooted, because {obstacle or 'there is no cluster'}. Try again "
-            f"when `juju status {host.application}` says Healthy"
-        )
+    members = _observe_members(host)
+    refusal = reboot_messages.describe_refusal(host.application, host.mode, units, members)
+    if refusal or record is None:
+        raise ActionError(f"No machine was rebooted, because {refusal or 'there is no cluster'}")
     names = [unit.name for unit in units]
-    boots = tuple(unit.boot.id for unit in units)
-    peers.set_reboot_request(RebootRequest(record.number, tuple(names), boots))
+    peers.set_reboot_request(RebootRequest.create(record.number, units, secrets.token_hex(8)))
     fast_path.reconcile_soon(host.node)
     cancel = juju_run.quoted(host.application, "restart")
     results = {
         "message": (
             f"Rebooting {wording.join_names(names)}, one machine at a time.\n"
-            "Everything else on those machines restarts too, including their containers.\n"
-            "Each waits until every member is healthy. Follow it in `juju status`.\n"
+            "Everything else on those machines restarts too.\n"
+            "Each waits for healthy members, apt and a needed backup. See `juju status`.\n"
             f"To cancel the remaining reboots and only restart etcd, run {cancel}"
         )
     }
@@ -84,20 +81,11 @@ def _start_reboots(host: ActionHost) -> dict[str, Any]:
     return results
 
 
-def _find_obstacle(host: ActionHost) -> str:
-    """Return why no machine may reboot now, or ""."""
-    mode, units = host.mode, host.node.peers.units()
-    if mode.stage is not Stage.OWN_CLUSTER:
-        return f"a {mode.stage.value} is in progress"
-    if mode.has(Operation.UPGRADE, *RESTORES):
-        return f"this is in progress: {mode.summary}"
-    if mode.has(Operation.BOOTSTRAP, Operation.JOIN, Operation.REMOVAL):
-        return "units are joining or leaving"
-    if earlier := [unit.name for unit in units if not unit.boot.id]:
-        return f"the refresh of the charm has not finished on {wording.join_names(earlier)}"
+def _observe_members(host: ActionHost) -> Sequence[Member]:
+    """Return etcd's members, or () if the cluster does not respond."""
     try:
         with host.client() as client:
-            unready = reboots.list_unready(client.observe().members, units)
+            return client.observe().members
     except errors.EtcdError as error:
-        return f"the cluster does not respond ({error})"
-    return f"not every member is healthy ({wording.join_names(unready)})" if unready else ""
+        host.say(f"The cluster does not respond: {error}")
+        return ()

@@ -52,6 +52,8 @@ _RESTART_REQUEST = StateFile(
     state_file.TEXT,
     default="",
 )
+_RESUME = StateFile(files.MEMORY / "resume", state_file.FLAG, default="", folder_mode=0o755)
+"""The timer of `stop_temporarily` starts etcd only if this exists."""
 
 
 def blocks_clients() -> bool:
@@ -158,6 +160,7 @@ def start(wait: float = 0.0) -> bool:
     Args:
         wait: seconds to wait for etcd to be ready, which needs a quorum. 0 returns at once.
     """
+    _cancel_resume()
     until = time.monotonic() + wait
     changed = state() is not Service.RUNNING
     if changed:
@@ -182,6 +185,30 @@ def stop(*, last: bool = False) -> bool:
             request timeout, so etcd is killed after `KILL_GRACE_SECONDS`. That is safe, because
             every acknowledged write is in the WAL.
     """
+    _cancel_resume()
+    return _stop(last=last)
+
+
+def stop_temporarily(seconds: float, also_start: str) -> None:
+    """Stop etcd, and have systemd start it and another unit after `seconds`, without any hook.
+
+    A call of `start` or `stop` cancels that start, and so does a reboot.
+
+    Raises:
+        errors.ToolError: systemd has rejected the timer, and etcd was not stopped.
+    """
+    _RESUME.write("")
+    script = f"rm {_RESUME} && systemctl start --no-block {UNIT} {also_start}"
+    systemd.run_later("etcd-resume", seconds, ["sh", "-c", script], "Start etcd again")
+    _stop(last=False)
+
+
+def _cancel_resume() -> None:
+    with contextlib.suppress(OSError):  # This must not keep etcd from being fenced.
+        _RESUME.remove()
+
+
+def _stop(*, last: bool) -> bool:
     changed = state() in (Service.RUNNING, Service.FAILED)
     if changed and last:
         systemd.systemctl("stop", "--no-block", UNIT, check=False)

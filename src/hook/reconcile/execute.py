@@ -8,8 +8,6 @@ import pathlib
 import time
 from typing import TYPE_CHECKING
 
-from ops import hookcmds
-
 import errors
 import progress
 from cluster.model import steps
@@ -24,7 +22,7 @@ from etcd.server import first_start, hold, service
 from etcd.server.config import InitialClusterState
 from hook.backups import fencing
 from hook.context import config_rollout, local_state
-from hook.reconcile import join_progress
+from hook.reconcile import join_progress, reboot
 from keeper import systemd_unit
 from machine import files, systemd
 from machine.waiting import wait_until
@@ -43,7 +41,6 @@ PROMOTE_INTERVAL = 0.05  # seconds between attempts to promote a learner
 YIELD_WAIT = 2.0  # seconds that a stalled raft leader gets to transfer leadership
 INITIAL_MEMBERS_WAIT = 5.0  # seconds that the Juju leader waits for the other restored members
 START_WAIT = 20  # seconds that a hook waits for a started etcd to become a member
-REBOOT_RETRY = 60.0  # seconds after which a hook starts etcd again, if no reboot has begun
 
 
 class Executor:
@@ -260,14 +257,15 @@ class Executor:
 
     @do.register
     def _reboot_machine(self, step: steps.Reboot) -> None:
-        try:
-            hookcmds.juju_reboot()
-        except hookcmds.Error as error:  # as in an action, which leaves it to the next hook
-            raise errors.ToolError(f"Juju did not reboot: {error.stderr.strip()}") from error
-        self._node.local_state.update_counters(restarted=self._node.peers.restart_lock().number)
-        # Juju does not reboot after a hook that fails, and does not repeat a scheduled hook.
-        self._node.schedule_reconcile_exactly(REBOOT_RETRY)
-        service.stop()
+        reboot.request_reboot(self._node)
+
+    @do.register
+    def _end_reboots(self, step: steps.EndReboots) -> None:
+        self._node.state.update_progress(reboot_failure=step.failure)
+
+    @do.register
+    def _record_reboots(self, step: steps.RecordReboots) -> None:
+        self._node.peers.set_reboot_request(step.request)
 
     @do.register
     def _roll_back_release(self, step: steps.SwitchBack) -> None:

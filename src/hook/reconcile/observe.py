@@ -16,7 +16,7 @@ import errors
 from cluster import plan
 from cluster.analysis import join_limits, queries, unit_report, wording
 from cluster.model import generation, versions
-from cluster.model.unit_record import Boot, Fault
+from cluster.model.unit_record import Fault
 from cluster.model.view import Disk, Etcd, Member, Service, View
 from cluster.rules import alarms, bootstrap
 from etcd.admin import peer_links, peer_port
@@ -29,8 +29,8 @@ from hook.backups import fencing
 from hook.certificates import clock_skew, trust_state
 from hook.context import client_endpoints, configurator, local_state, repair_log, stamp_copy
 from hook.lifecycle.installed_releases import observe_releases
-from hook.reconcile import load_balancer, packet_loss, served_data
-from machine import boot, state_file, untrusted
+from hook.reconcile import load_balancer, packet_loss, reboot, served_data
+from machine import state_file, untrusted
 from machine.state_file import StateFile
 from machine.waiting import wait_until
 from tls import pem_files
@@ -387,7 +387,7 @@ def _publish_unit_state(
     presented = trust_state.signing_cas(node.certificates, rotations)
     node.state.update_me(
         zone=zone or node.state.me.zone,
-        boot=Boot(boot.ensure_id(), boot.is_outdated()),
+        boot=reboot.observe_boot(node),
         tls=structs.replace(node.state.me.tls, presented_cas=presented),
     )
     node.state.update_progress(joins=node.local_state.count_joins())

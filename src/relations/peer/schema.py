@@ -163,7 +163,10 @@ _RELEASES = {
     "bundled": _TOKEN,
 }
 ROLE = codec.Codec(RoleRecord)
-REBOOT = codec.Codec(RebootRequest, {"units": _UNIT_FORM, "boots": _TOKEN})
+REBOOT = codec.Codec(
+    RebootRequest,
+    {"units": _UNIT_FORM, "boots": _TOKEN, "id": _or_empty(_TOKEN), "unreported": _UNIT_FORM},
+)
 UPGRADE = codec.Codec(
     Upgrade,
     {**_RELEASES, "to": _TOKEN, "reason": codec.Form(sanitize=True)},
@@ -183,6 +186,7 @@ _UNIT_FORMS = {
     "known_token": _or_empty(_TOKEN),
     "options": _or_empty(_TOKEN),
     "id": _or_empty(_TOKEN),
+    "request": _or_empty(_TOKEN),
     "member": codec.Form(re.compile(r"[A-Za-z0-9._-]{1,110}"), allow_empty=True),
     "member_id": codec.Form(hexadecimal=True),
     "requested_release": _or_empty(_TOKEN),

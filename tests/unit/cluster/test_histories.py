@@ -13,8 +13,10 @@ from hypothesis import strategies as st
 
 from cluster.analysis import absence, queries
 from cluster.analysis import reboots as reboot_policy
+from cluster.model.unit_record import RebootObstacle
 from cluster.modes.table import OWN, RUNS, Modes
-from cluster.rules import rolling_restart
+from cluster.rules import reboot_round, rolling_restart
+from cluster.status import reboot_messages
 from hook.reconcile import driver
 from simulation.membership import (
     bugs,
@@ -182,6 +184,10 @@ def test_round_without_faults_moves_the_raft_leader_once(units: int, events: lis
         assert [world.boots[name] for name in world.machines] == [int("reboot" in events)] * units
 
 
+def _overlook(obstacle, find=reboot_policy.find_obstacles):
+    return lambda view: {unit: each for unit, each in find(view).items() if each is not obstacle}
+
+
 def _ignore_boots(view, pending=reboot_policy.list_pending):
     return list(queries.alive_units(view)) if pending(view) else []
 
@@ -193,11 +199,27 @@ def _ignore_boots(view, pending=reboot_policy.list_pending):
         (reboot_policy, "list_unready", lambda *_: [], "is away"),
         (reboot_policy, "list_pending", _ignore_boots, "unasked"),
         (rolling_restart, "_prepare_to_stop", lambda *_: (), "as the raft leader"),
+        (reboot_policy, "find_obstacles", _overlook(RebootObstacle.NOT_REBOOTED), "again"),
+        (reboot_policy, "find_obstacles", _overlook(RebootObstacle.DPKG), "despite dpkg"),
+        (reboot_policy, "find_obstacles", _overlook(RebootObstacle.BACKUP), "backup"),
+        (reboot_policy, "find_obstacles", _overlook(RebootObstacle.CONTAINERS), "despite cont"),
+        (reboot_policy, "list_pending", reboot_policy.list_remaining, "has ended|not converge"),
+        (reboot_messages, "list_advisories", lambda _: (), "hides"),
     ],
 )
 def test_unsafe_reboot_is_detected(monkeypatch, module, name, bug, violation) -> None:
     monkeypatch.setattr(module, name, bug)
     with pytest.raises(simulator.Violation, match=violation):
+        test_histories_with_reboots_keep_invariants(range(500))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("rule", [reboot_round.end_round, reboot_round.record_boots])
+def test_round_that_never_ends_is_detected(rule) -> None:
+    with (
+        mode_bugs.with_row(rule, Modes(paused=RUNS)),
+        pytest.raises(simulator.Violation, match="did not converge"),
+    ):
         test_histories_with_reboots_keep_invariants(range(500))
 
 

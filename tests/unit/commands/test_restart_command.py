@@ -10,7 +10,7 @@ import pytest
 
 from cluster.model.mode import Mode, Operation, Stage
 from cluster.model.role_record import RoleRecord
-from cluster.model.unit_record import Boot
+from cluster.model.unit_record import Boot, RebootObstacle, Unit
 from cluster.model.view import RebootRequest
 from commands.framework.action_base import ActionError
 from commands.members import restart
@@ -78,18 +78,29 @@ def test_request_records_each_boot_and_warns_of_an_outage(size):
         {"mode": Mode(Stage.TAKEOVER)},
         {"mode": Mode(paused=True)},
         {"mode": Mode(operations=(Operation.UPGRADE,))},
-        {"mode": Mode(operations=(Operation.REMOVAL,))},
+        {"known": [unit(0), unit(1), unit(2, alive=False)]},
         {"members": [member(0), member(1), member(2, healthy=False)]},
         {"members": [member(0), member(1)]},
-        {"known": [unit(n) for n in range(3)]},
+        {"known": [unit(0), unit(1), unit(2, boot=Boot("b", obstacle=RebootObstacle.CONTAINERS))]},
     ],
 )
 def test_round_that_cannot_begin_is_refused(fault):
     host: Any = Host()
     vars(host).update(fault)
-    with pytest.raises(ActionError):
+    with pytest.raises(ActionError) as refusal:
         restart._restart(host, reboot=True)
     assert host.reboot_request() is None
+    assert "Healthy" not in str(refusal.value)  # The status may say that already.
+
+
+def test_request_is_recorded_although_the_leader_has_old_databags():
+    host: Any = Host()
+    host.mode = Mode(operations=(Operation.JOIN,))
+    host.known[1:] = [unit(1, token=None), Unit("etcd/2")]
+    restart._restart(host, reboot=True)
+    request = host.reboot_request()
+    assert (request.boots, request.unreported) == (("boot0",), ("etcd/1", "etcd/2"))
+    assert "cancelled" in restart._restart(host, reboot=False)["message"]
 
 
 @pytest.mark.parametrize("size", [1, 2, 3])

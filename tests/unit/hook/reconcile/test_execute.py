@@ -7,7 +7,6 @@ import os
 import pathlib
 
 import pytest
-from ops import hookcmds
 
 import errors
 from cluster.model import generation, steps
@@ -231,22 +230,3 @@ def test_prepare_checks_space_for_old_data(tmp_path, monkeypatch):
     proposal = Generation(2, "new", source, initial_members, keep=keep)
     with pytest.raises(errors.TargetError, match="has 0 MiB free"):
         fake_unit.executor(fake_unit.create(tmp_path)).do(steps.Prepare(proposal))
-
-
-@pytest.mark.parametrize("in_action", [False, True])
-def test_etcd_stops_only_if_juju_accepts_the_reboot(tmp_path, monkeypatch, in_action):
-    done: list[str] = []
-
-    def reboot() -> None:
-        if in_action:
-            raise hookcmds.Error(returncode=1, cmd=["juju-reboot"], stderr="not supported")
-        done.append("reboot")
-
-    monkeypatch.setattr(local_state, "STATE_DIR", tmp_path / "state")
-    monkeypatch.setattr(hookcmds, "juju_reboot", reboot)
-    monkeypatch.setattr(service, "stop", lambda: done.append("stop"))
-    node = fake_unit.create(tmp_path)
-    node.schedule_reconcile_exactly = lambda _: done.append("schedule")
-    with pytest.raises(errors.ToolError) if in_action else contextlib.nullcontext():
-        fake_unit.executor(node).do(steps.Reboot())
-    assert done == ([] if in_action else ["reboot", "schedule", "stop"])

@@ -26,6 +26,8 @@ from cluster.model.unit_record import (
     DiskFacts,
     Failure,
     Fault,
+    RebootFailure,
+    RebootObstacle,
     ReleaseOffer,
     RestartLock,
     StoredMembers,
@@ -54,6 +56,7 @@ TOKENS = st.from_regex(r"[a-z0-9-]{1,32}", fullmatch=True)
 NAMES = st.from_regex(r"[a-z]{1,8}/[0-9]{1,3}", fullmatch=True)
 NUMBERS = st.integers(0, 2**64 - 1)
 PRINTABLE = st.text(max_size=12).filter(str.isprintable)
+OBSTACLES = st.sampled_from(RebootObstacle)
 STRATEGIES_BY_TYPE = {
     int: NUMBERS,
     int | None: st.none() | NUMBERS,
@@ -67,7 +70,10 @@ STRATEGIES_BY_TYPE = {
         ReleaseOffer, TOKENS, URLS.map("{}/snapshot.db".format), NUMBERS, st.just("0" * 64)
     ),
     DiskFacts | None: st.none() | st.builds(DiskFacts, NUMBERS, NUMBERS, NUMBERS),
-    Boot: st.builds(Boot, st.just("") | TOKENS, st.booleans()),
+    Boot: st.builds(
+        Boot, st.just("") | TOKENS, st.booleans(), st.none() | OBSTACLES, st.booleans()
+    ),
+    RebootFailure | None: st.none() | st.builds(RebootFailure, st.just("") | TOKENS, OBSTACLES),
     Ahead | None: st.none() | st.builds(Ahead, NUMBERS, st.just("") | TOKENS, NUMBERS, NUMBERS),
     StoredMembers | None: st.none()
     | st.builds(StoredMembers, TOKENS, st.lists(st.tuples(TOKENS, TOKENS)).map(tuple)),
