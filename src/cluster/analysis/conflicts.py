@@ -5,6 +5,7 @@ Commands, automatic maintenance and the checks of an upgrade all ask `list_obsta
 
 from __future__ import annotations
 
+from cluster.analysis import wording
 from cluster.maintenance.model import Hold
 from cluster.model.actions import ACTIONS, Circumstance, Flag, Verdict
 from cluster.model.mode import RESTORES, Mode, Operation, Stage
@@ -26,6 +27,7 @@ SUBJECTS = {
     Operation.DEFRAG: "a defragmentation",
 }
 """The name of each operation in messages and in the manual."""
+TRY_AGAIN = "Try again when `juju status` shows that it has finished"
 _HOLDS = {
     Hold.RESTORE: (Operation.PROMOTION, *RESTORES),
     Hold.RESTART: (Operation.RESTART,),
@@ -50,6 +52,22 @@ def list_obstacles(
     circumstances: list[Circumstance] = [Flag.OUTDATED] if mode.outdated else []
     circumstances += [mode.stage, Flag.PAUSED] if mode.paused else [mode.stage]
     return [each for each in (*circumstances, *mode.operations) if refuses.get(judge(each))]
+
+
+def describe_wait(operation: Operation, mode: Mode) -> str:
+    """Return that an operation is in progress, and when to try again.
+
+    Some operations end only when Juju has delivered another unit's report. The status can say
+    `Healthy` long before that, because it asks etcd. So the message names that unit.
+    """
+    names = [each.unit for each in mode.awaited if each.operation is operation]
+    if operation is Operation.BOOTSTRAP:
+        names = ["the Juju leader"]
+    running = f"{SUBJECTS[operation]} is in progress"
+    if not names:
+        return f"{running}. {TRY_AGAIN}"
+    awaited = wording.join_names(names)
+    return f"{running}, and waits for {awaited}. {TRY_AGAIN}, and that all agents are idle"
 
 
 def select(action: str, mode: Mode, verdict: Verdict) -> list[Operation]:

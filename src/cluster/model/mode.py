@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 import enum
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
@@ -88,6 +88,13 @@ RESTORES = (Operation.RESTORE, Operation.STALLED_RESTORE)
 """The operations that replace the cluster's data."""
 
 
+class Awaited(NamedTuple):
+    """A unit that an operation waits for. Juju may deliver its report minutes after the fact."""
+
+    operation: Operation
+    unit: str
+
+
 class Mode(msgspec.Struct, frozen=True):
     """The result of `derive`.
 
@@ -95,6 +102,7 @@ class Mode(msgspec.Struct, frozen=True):
         orders: the labels of the orders that make the application replaced.
         done: the actions that have changed its role, as far as the records still show them.
         outdated: the records are older than the data, so the stage and operations may be wrong.
+        awaited: the units that are joining, leaving or restarting.
     """
 
     stage: Stage = Stage.OWN_CLUSTER
@@ -103,6 +111,7 @@ class Mode(msgspec.Struct, frozen=True):
     orders: tuple[str, ...] = ()
     done: tuple[str, ...] = ()
     outdated: bool = False
+    awaited: tuple[Awaited, ...] = ()
 
     def has(self, *operations: Operation) -> bool:
         """Return whether any of these operations is in progress."""
@@ -160,14 +169,15 @@ def derive(
         found.append(Operation.CA_OVERLAP)
     if migrating:
         found.append(Operation.CA_MIGRATION)
-    found += _find_unit_changes(generation, units, lock)
+    awaited = tuple(_find_unit_changes(generation, units, lock))
+    found += dict.fromkeys(each.operation for each in awaited)
     if defragmenting:
         found.append(Operation.DEFRAG)
     done = tuple(_find_done(stage, record, generation))
     outdated = not orders and any(
         u.cluster.ahead and u.cluster.ahead.outdates(generation) for u in units
     )
-    return Mode(stage, tuple(found), paused, orders, done, outdated)
+    return Mode(stage, tuple(found), paused, orders, done, outdated, awaited)
 
 
 def _is_empty(generation: Generation) -> bool:
@@ -187,18 +197,14 @@ def _find_role_changes(stage: Stage, generation: Generation | None) -> Iterator[
 
 def _find_unit_changes(
     generation: Generation | None, units: Sequence[Unit], lock: RestartLock | None
-) -> Iterator[Operation]:
+) -> Iterator[Awaited]:
     staying = [unit for unit in units if unit.alive]
-    if len(staying) < len(units):
-        yield Operation.REMOVAL
-    if (
-        generation
-        and generation.confirmed
-        and any(u.disk.token != generation.token for u in staying)
-    ):
-        yield Operation.JOIN
+    yield from (Awaited(Operation.REMOVAL, unit.name) for unit in units if not unit.alive)
+    if generation and generation.confirmed:
+        joining = (unit for unit in staying if unit.disk.token != generation.token)
+        yield from (Awaited(Operation.JOIN, unit.name) for unit in joining)
     if lock and any(map(lock.is_held_by, staying)):
-        yield Operation.RESTART
+        yield Awaited(Operation.RESTART, lock.unit)
 
 
 def _find_done(stage: Stage, record: RoleRecord, generation: Generation | None) -> Iterator[str]:

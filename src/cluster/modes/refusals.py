@@ -118,7 +118,7 @@ def describe_stage(action: str, mode: Mode) -> str:
     return special or _STAGES[mode.stage]
 
 
-def describe_conflict(action: str, operation: Operation, *, paused: bool) -> str:
+def describe_conflict(action: str, operation: Operation, mode: Mode) -> str:
     """Return why the operation refuses the action. `{app}` stands for the application."""
     subject = conflicts.SUBJECTS[operation]
     if action == "promote":
@@ -129,10 +129,11 @@ def describe_conflict(action: str, operation: Operation, *, paused: bool) -> str
         return f"{subject} is already in progress. {_FOLLOW}"
     if operation is Operation.STALLED_RESTORE:
         return f"a restore or recovery has stalled{_RISKS.get(action, '')}. See `juju status`"
-    advice = "Try again when `juju status` shows that it has finished"
-    if paused and operation in _HALTED_BY_PAUSE:
-        advice = f"It cannot finish until you run {_RESUME}"
-    return f"{subject} is in progress{_RISKS.get(action, '')}. {advice}"
+    if mode.paused and operation in _HALTED_BY_PAUSE:
+        return f"{subject} is in progress. It cannot finish until you run {_RESUME}"
+    if risk := _RISKS.get(action):
+        return f"{subject} is in progress{risk}. {conflicts.TRY_AGAIN}"
+    return conflicts.describe_wait(operation, mode)
 
 
 def describe_ending(action: str, operation: Operation) -> str:

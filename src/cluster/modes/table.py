@@ -116,6 +116,6 @@ def _find_reason(action: str, mode: Mode, *, preview: bool, full: bool) -> str:
         case Flag.PAUSED:
             return refusals.PAUSED
         case Operation() as operation:
-            return refusals.describe_conflict(action, operation, paused=mode.paused)
+            return refusals.describe_conflict(action, operation, mode)
         case None:
             return ""

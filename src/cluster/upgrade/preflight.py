@@ -234,7 +234,7 @@ def conflicting_change(view: View, *, newcomers: bool = True) -> str:
     found = [each for each in obstacles if isinstance(each, Operation) and each not in ignored]
     if any(queries.needs_config_restart(view, unit) for unit in queries.alive_units(view)):
         found.append(Operation.RESTART)
-    return f"{conflicts.SUBJECTS[found[0]]} is in progress. Wait for it to finish" if found else ""
+    return conflicts.describe_wait(found[0], view.mode) if found else ""
 
 
 def lowest_release(view: View) -> str:

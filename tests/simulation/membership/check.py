@@ -804,7 +804,7 @@ def verbs_of(seed: int) -> tuple[str, ...]:
 def _history(seed: int, verbs: tuple[str, ...], trace: bool = False) -> History:
     """Return the history of a seed. Of every twenty, four mix the modes."""
     # They import this module.
-    from simulation.membership import defrags, mixed, pauses, reboots, takeover
+    from simulation.membership import defrags, late_hooks, mixed, pauses, reboots, takeover
 
     if verbs == ("mixed",) or (not verbs and seed % 20 in (7, 8, 9, 11)):
         return mixed.History(seed, trace=trace)
@@ -812,6 +812,8 @@ def _history(seed: int, verbs: tuple[str, ...], trace: bool = False) -> History:
         return defrags.History(seed, trace=trace)
     if verbs == ("reboots",) or (not verbs and seed % 20 == 14):
         return reboots.History(seed, trace=trace)
+    if verbs == ("late_hooks",) or (not verbs and seed % 20 == 16):
+        return late_hooks.History(seed, trace=trace)
     if verbs == ("pauses",) or (not verbs and seed % 20 == 6):
         return pauses.History(seed, trace=trace)
     if verbs == ("takeover",) or (not verbs and seed % 20 == 4):
@@ -834,7 +836,7 @@ def _play_batch(verbs: tuple[str, ...], seeds: range) -> batches.Broken:
 def main() -> int:
     """Play many histories and print the violations."""
     parser = batches.build_parser(__doc__)
-    named = "`mixed`, `takeover`, `pauses`, `defrags`, `reboots`"
+    named = "`mixed`, `takeover`, `pauses`, `defrags`, `reboots`, `late_hooks`"
     events = f"{named}, or some of these: {', '.join(VERBS)}"
     parser.add_argument("--verbs", default="", help=events)
     options = parser.parse_args()

@@ -23,7 +23,7 @@ from support.unit_records import change_unit
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-_EVENTS = (
+EVENTS = (
     *("reboot", "reboot", "reboot", "cancel", "toggle", "wait", "wait", "wait", "leader", "stale"),
     *("kill", "revive", "cut", "silence", "heal", "add", "remove", "force_remove", "hang"),
     *("release", "restore", "rotate", "ignore", "ignore", "obstacle", "obstacle", "finish"),
@@ -135,14 +135,18 @@ class History(pauses.History):
     """A history of reboots among faults, pauses, scaling and other operations."""
 
     world: World
+    events = EVENTS
     requests = 0
 
     def __init__(self, seed: int, trace: bool = False, units: int = 0):
-        check.History.__init__(self, seed, verbs=_EVENTS, trace=trace)
+        check.History.__init__(self, seed, verbs=self.events, trace=trace)
         plain, units = self.world, units or self.random.choice((1, 2, 3, 3, 3, 5, 5))
         self.world = World(
             self.random, units, decide=pauses.checked, policy=plain.policy, trace=plain.trace
         )
+        self.begin()
+
+    def begin(self) -> None:
         self.script.insert(0, "reboot")
         self.settle(6)
 

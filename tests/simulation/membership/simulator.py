@@ -341,6 +341,7 @@ class World:
     role_record: RoleRecord = _new(RoleRecord)
     bags: dict[str, Unit] = _new(dict)
     older: dict[str, Unit] = _new(dict)
+    cached: dict[str, dict[str, Unit]] = _new(dict)  # the old databags that each unit sees
     flaky: bool = True
     recover: str | None = None
     acked: dict[str, int] = _new(dict)
@@ -1877,6 +1878,9 @@ class Hook:
             for name, bag in world.older.items():
                 if name in self.bags and world.chance.random() < 0.2:
                     self.bags[name] = bag
+        for name, bag in world.cached.get(unit, {}).items():
+            if name in self.bags:
+                self.bags[name] = bag
         self.names: dict[str, bool] = {}  # whether each unit in Juju's goal state is alive
         self.writes: dict[str, object] = {}
         self.alone = False  # nothing else happens until it ends

@@ -11,8 +11,9 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from cluster.analysis import absence, queries
+from cluster.analysis import absence, conflicts, queries
 from cluster.analysis import reboots as reboot_policy
+from cluster.model.mode import Operation
 from cluster.model.unit_record import RebootObstacle
 from cluster.modes.table import OWN, RUNS, Modes
 from cluster.rules import reboot_round, rolling_restart
@@ -23,6 +24,7 @@ from simulation.membership import (
     check,
     defrags,
     document,
+    late_hooks,
     mode_bugs,
     pauses,
     reboots,
@@ -220,7 +222,33 @@ def test_round_that_never_ends_is_detected(rule) -> None:
         mode_bugs.with_row(rule, Modes(paused=RUNS)),
         pytest.raises(simulator.Violation, match="did not converge"),
     ):
-        test_histories_with_reboots_keep_invariants(range(500))
+        test_histories_with_late_hooks_keep_invariants(range(500))
+
+
+@pytest.mark.parametrize("seeds", [range(10), slow(range(10, 500))], ids=["few", "many"])
+def test_histories_with_late_hooks_keep_invariants(seeds: range) -> None:
+    for seed in seeds:
+        late_hooks.History(seed).run()
+
+
+def _refuse_while_joining(application, mode, *facts, refuse=reboot_messages.describe_refusal):
+    return "etcd/1 is joining" if mode.has(Operation.JOIN) else refuse(application, mode, *facts)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("module", "name", "bug", "violation"),
+    [
+        (conflicts, "describe_wait", lambda *_: conflicts.TRY_AGAIN, "names no unit"),
+        (reboot_messages, "describe_refusal", _refuse_while_joining, "only has to wait"),
+    ],
+)
+def test_action_that_contradicts_the_status_is_detected(
+    monkeypatch, module, name, bug, violation
+) -> None:
+    monkeypatch.setattr(module, name, bug)
+    with pytest.raises(simulator.Violation, match=violation):
+        test_histories_with_late_hooks_keep_invariants(range(500))
 
 
 def test_alarm_without_a_majority_converges() -> None:

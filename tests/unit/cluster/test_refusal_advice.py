@@ -11,7 +11,9 @@ from ops import testing
 
 from cluster.model.actions import ACTIONS
 from cluster.model.mode import Mode, Operation, Stage
+from cluster.model.unit_record import RestartLock
 from cluster.modes import table
+from unit.cluster import views
 
 RESUME = "`juju config db paused=false`"
 ROLE_CHANGES = ("take-over", "cancel-take-over", "promote", "reinstate")
@@ -102,3 +104,17 @@ def test_command_for_the_leader_drops_force(monkeypatch):
     with pytest.raises(testing.ActionFailed) as failed:
         context.run(context.on.action("promote", params=params), charm_context.state())
     assert failed.value.message.endswith("juju run etcd/leader promote confirm=true --wait=1h")
+
+
+@pytest.mark.parametrize("action", ["defrag", "upgrade", "downgrade"])
+@pytest.mark.parametrize(
+    "late",
+    [
+        views.changed(views.view(), 2, token=None),
+        views.changed(views.view(), 2, alive=False),
+        views.view(restart_lock=RestartLock("etcd/2", 1)),
+    ],
+    ids=["join", "removal", "restart"],
+)
+def test_refusal_names_the_unit_whose_report_is_late(action, late):
+    assert "waits for etcd/2." in refuse(action, late.mode)
