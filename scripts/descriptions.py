@@ -181,6 +181,10 @@ STATE_FILES = {
         "The fingerprint of a current export, for `health`.",
         "`health` shows none until the next full reconcile.",
     ),
+    "/run/etcd-charm/move-failed.json": (
+        "Why the data could not be moved to attached storage.",
+        "The move is tried again, which restarts etcd.",
+    ),
     "/run/etcd-charm/reboot-asked": (
         "The ID of the round for which the unit has asked Juju to reboot this boot.",
         "The unit asks again.",

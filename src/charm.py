@@ -335,6 +335,7 @@ class EtcdCharm(ops.CharmBase):
             state=HookState(self.peers.me(), settings, DataRoot(root)),
             event=event,
             storage=storage,
+            attached_at=attached[0] if attached else None,
             external_ca=self.certificates.related,
         )
         stamp_copy.restore_if_lost(node)

@@ -112,11 +112,23 @@ def check_unit(node: Node, related: Collection[str]) -> Iterator[Advisory]:
             "move this one to its field previous",
         )
     yield from check_inherited(node)
+    yield from check_storage(node)
     if procfs.is_in_memory(node.root.path):
         yield Advisory(
             Topic.DATA_IN_MEMORY,
             "data is in memory, so a reboot erases it",
             "Add a unit whose data is on a disk, then remove this unit",
+        )
+
+
+def check_storage(node: Node) -> Iterator[Advisory]:
+    """Yield an advisory if Juju calls the storage attached, but has not mounted it."""
+    if place := node.unmounted_storage:
+        yield Advisory(
+            Topic.UNMOUNTED_STORAGE,
+            f"storage is not mounted, so the data is in {node.root.path}",
+            f"The data moves once a volume is mounted at {place}. See `juju storage`. If the "
+            "pool cannot mount one here, follow docs/how-to/storage.md#storage-is-not-mounted",
         )
 
 

@@ -30,7 +30,6 @@ import msgspec
 import ops
 from msgspec import structs
 
-import errors
 from backup import keeper_files
 from backup.standby import status as standby_status
 from cluster import pause
@@ -39,7 +38,6 @@ from cluster.model.advisory import Advisory, Topic
 from cluster.model.steps import Reboot
 from cluster.plan import Plan, State
 from cluster.status import messages
-from etcd.datadir.root import DataRoot
 from etcd.release import install
 from etcd.server import service
 from hook import advisories, maintenance, unit_status
@@ -63,7 +61,7 @@ from hook.context import unit as unit_context
 from hook.context.configurator import EtcdConfigurator
 from hook.lifecycle import admin_command, installed_releases
 from hook.lifecycle.admin_command import AdminConfig
-from hook.reconcile import fast_path, join_progress
+from hook.reconcile import fast_path, join_progress, storage_move
 from hook.reconcile.driver import Reconciler
 from hook.reconcile.execute import Executor
 from hook.reconcile.load_balancer import LoadBalancer
@@ -190,14 +188,9 @@ def configure_etcd(
     creation_options.record(node.peers, node.settings.raw)
     if node.is_periodic:
         config_rollout.retry_rejected(node)
-    try:
-        if node.move_to is not None:
-            node.root.check_fits_in(DataRoot(node.move_to))
-    except errors.TargetError as error:
+    if node.move_to is not None and (obstacle := storage_move.find_obstacle(node, node.move_to)):
         # Cancel the move. Otherwise etcd would be stopped again and again for a move that fails.
-        return structs.replace(node, storage=None), BackupProblem(
-            str(error), reason="configuration"
-        )
+        return structs.replace(node, storage=None), BackupProblem(obstacle, reason="configuration")
     return node, None
 
 

@@ -12,6 +12,7 @@ import pathlib
 import shlex
 import shutil
 import subprocess
+import time
 import types
 from collections.abc import Mapping
 
@@ -41,6 +42,7 @@ KILLED = StateFile(
     durability=Durability.IN_PLACE,
 )
 
+_REQUEST_WAIT = 60.0  # seconds
 _KILL_SELF = '/usr/bin/python3 -Ic "import os; os.kill(os.getpid(), 9)"'
 """A command that kills its own process, so a shell that runs it with `exec` dies of a signal.
 
@@ -94,9 +96,23 @@ def trigger_hook() -> None:
 
 
 def clear_requests() -> None:
-    """Drop the requests for a hook that are waiting, because this hook is about to reconcile."""
+    """Drop the requests for a hook that are waiting, because this hook is about to reconcile.
+
+    If one has waited long, its watcher may have failed or been stopped, so start that again.
+    """
+    if any(map(_is_overdue, (WAKE, DUE))):
+        with contextlib.suppress(errors.ToolError):  # `update-status` still runs the charm.
+            systemd.systemctl("reset-failed", WAKE_PATH_UNIT, WAKE_UNIT, check=False)
+            systemd.systemctl("start", "--no-block", WAKE_PATH_UNIT)
     _remove(WAKE)
     _remove(DUE)
+
+
+def _is_overdue(request: StateFile[str, str]) -> bool:
+    try:
+        return time.time() - request.path.stat().st_mtime > _REQUEST_WAIT
+    except OSError:
+        return False
 
 
 def expect_kill() -> None:

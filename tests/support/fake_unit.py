@@ -126,6 +126,9 @@ class Peers:
     def reboot_request(self) -> view.RebootRequest | None:
         return self.reboots
 
+    def restart_request(self) -> str:
+        return self.app_state.get("restart-request", "")
+
     def restart_lock(self) -> RestartLock:
         return self.granted
 

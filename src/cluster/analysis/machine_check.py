@@ -36,8 +36,8 @@ class Measurements(msgspec.Struct, frozen=True):
         host_problem: a fault of the data volume or of permissions, with its remedy, or "".
         client_port_blocked: the units whose client port does not respond.
         large_packets_lost: the units to or from which only small packets pass.
-        on_storage: the data volume is Juju storage. A unit can have only one.
-        advisories: those on the memory and on etcd's crashes.
+        on_storage: the unit has Juju storage, even if that is unused. It can have only one.
+        advisories: those on the memory, on unmounted storage and on etcd's crashes.
     """
 
     disk: str

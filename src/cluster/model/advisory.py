@@ -43,6 +43,7 @@ class Topic(enum.Enum):
     LOW_MEMORY = "low-memory"
     WEAK_PASSPHRASE = "weak-passphrase"  # noqa: S105
     NO_SNAPSHOTS = "no-snapshots"
+    UNMOUNTED_STORAGE = "unmounted-storage"
     SKIPPED_DEFRAG = "skipped-defrag"
     RETAINED_DATA = "retained-data"
     OLD_CA = "old-ca"

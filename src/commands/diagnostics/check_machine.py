@@ -22,7 +22,7 @@ from values import classic_options, durations
 from values.invalid import InvalidValueError
 
 MAX_SECONDS = 30
-_TOPICS = (Topic.LOW_MEMORY, Topic.CRASHES)
+_TOPICS = (Topic.LOW_MEMORY, Topic.CRASHES, Topic.UNMOUNTED_STORAGE)
 
 
 @registry.action("check-machine")
@@ -37,6 +37,7 @@ def _check_machine(host: ActionHost, duration: str) -> dict[str, Any]:
     syncs, disk_error = latency.measure_syncs(folder, seconds)
     round_trips = dict(_measure_peers(node))
     reachable = [unit for unit in node.peers.units() if round_trips.get(unit.name)]
+    noticed = (*advisories.check_machine(node.unit), *advisories.check_storage(node))
     found = Measurements(
         disk,
         syncs,
@@ -48,12 +49,8 @@ def _check_machine(host: ActionHost, duration: str) -> dict[str, Any]:
             u.name for u in reachable if u.client_url and not _measure(u.client_url)
         ],
         large_packets_lost=packet_loss.probe(reachable),
-        on_storage=node.storage is not None,
-        advisories=[
-            each
-            for each in advisory.rank(advisories.check_machine(node.unit))
-            if each.topic in _TOPICS
-        ],
+        on_storage=node.attached_at is not None,
+        advisories=[each for each in advisory.rank(noticed) if each.topic in _TOPICS],
     )
     settings = node.settings
     problems = machine_check.list_problems(

@@ -28,7 +28,7 @@ from etcd.admin.checked_client import CheckedClient, LocalMember
 from etcd.datadir import inspection
 from etcd.server import config as etcd_config
 from hook.context.local_state import LocalState
-from machine import juju_exec, procfs
+from machine import files, juju_exec, procfs
 from tls import certificate, pem_files, store
 
 if TYPE_CHECKING:
@@ -108,7 +108,8 @@ class Node(msgspec.Struct, frozen=True, dict=True):
         inherited: those of `options` that come from an export; see `inheritance`.
         external_ca: an external CA signs the server certificate.
         event: the event of this hook, or None in an action.
-        storage: attached storage that the data had not moved to when the hook began.
+        storage: mounted storage that the data had not moved to when the hook began.
+        attached_at: the location of the storage that Juju calls attached, mounted or not.
     """
 
     unit: str
@@ -121,6 +122,7 @@ class Node(msgspec.Struct, frozen=True, dict=True):
     event: ops.EventBase | None = None
     storage: pathlib.Path | None = None
     inherited: Raw = msgspec.field(default_factory=dict[str, Any])
+    attached_at: pathlib.Path | None = None
 
     @property
     def application(self) -> str:
@@ -163,6 +165,13 @@ class Node(msgspec.Struct, frozen=True, dict=True):
     def move_to(self) -> pathlib.Path | None:
         """The attached storage that the data has yet to move to, or None."""
         return None if self.storage == self.root.path else self.storage
+
+    @functools.cached_property
+    def unmounted_storage(self) -> pathlib.Path | None:
+        """The location of attached storage that is unused because nothing is mounted there."""
+        place = self.attached_at
+        unused = place is not None and place != self.root.path and not files.is_mount(place)
+        return place if unused else None
 
     @property
     def member(self) -> str:

@@ -183,12 +183,15 @@ def clean_up_machine(me: machine_owner.MachineOwner) -> str:
         _run_logged(argv)
     kept = _retain_data(me)
     files.remove(machine_owner.STATE_DIR)
-    if not kept:
-        return "nothing is left on the machine"
-    return (
-        f"its data is in {kept}, readable only by root. It is lost if Juju destroys this machine, "
-        "as it normally does when no other unit is on it"
-    )
+    said: list[str] = []
+    if running := [unit for unit in _RUNNING if systemd.service_has_cgroup(unit)]:
+        said.append(f"systemd did not stop {' or '.join(running)}, so stop that by hand")
+    if kept:
+        said.append(
+            f"its data is in {kept}, readable only by root. It is lost if Juju destroys this "
+            "machine, as it normally does when no other unit is on it"
+        )
+    return "; ".join(said) or "nothing is left on the machine"
 
 
 def _run_logged(argv: list[str]) -> None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import functools
 import logging
-import pathlib
 import time
 from typing import TYPE_CHECKING
 
@@ -15,14 +14,13 @@ from cluster.model.unit_record import Failure, RestartLock
 from cluster.model.view import Service
 from etcd.admin import hash_check, peer_links
 from etcd.datadir import inspection
-from etcd.datadir.root import DataRoot
 from etcd.datadir.stamp import Stamp
 from etcd.server import config as etcd_config
 from etcd.server import first_start, hold, service
 from etcd.server.config import InitialClusterState
 from hook.backups import fencing
 from hook.context import config_rollout, local_state
-from hook.reconcile import join_progress, reboot
+from hook.reconcile import join_progress, reboot, storage_move
 from keeper import systemd_unit
 from machine import files, systemd
 from machine.waiting import wait_until
@@ -214,26 +212,6 @@ class Executor:
         self._node.local_state.update_counters(turn_done=number)
         return number
 
-    def _move_data(self, storage: pathlib.Path) -> None:
-        """Stop etcd and move its data to the attached storage. The member keeps its identity.
-
-        Any data already on the storage is moved aside there. The old location is emptied last.
-
-        Raises:
-            errors.EtcdError: the storage is too small. etcd is running on the old data again.
-        """
-        state = self._node.state
-        old = self._node.root
-        service.stop()
-        try:
-            old.copy_to(DataRoot(storage))
-            state.root = DataRoot(storage)
-            old.delete_current()
-        except (errors.EtcdError, OSError):
-            service.start()  # Do not wait for the next hook, which may be minutes away.
-            raise
-        service.ensure_unit(state.root.path)
-
     @do.register
     def _restart_etcd(self, step: steps.Restart) -> None:
         self._node.local_state.update_counters(restarted=self._use_restart_lock())
@@ -242,7 +220,7 @@ class Executor:
             service.stop(last=True)
         moved = self._node.move_to is not None
         if self._node.move_to is not None:
-            self._move_data(self._node.move_to)
+            storage_move.move_data(self._node, self._node.move_to)
         if step.release:
             self._do_upgrade_step(step)
         # etcd's check at start-up stalls the other members, so skip it if the data was left alone.

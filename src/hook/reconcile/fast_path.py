@@ -1,8 +1,8 @@
 """Ends `update-status` early when nothing has changed since the last idle reconcile.
 
 Juju sends an event for nearly every change that it knows about. So `update-status` only has to
-check etcd, its configuration, the disk, the keeper, and that the relations still exist. A full
-reconcile still runs every hour, and when a certificate is due for renewal.
+check etcd, its configuration, the disk, the routes, the keeper, and that the relations still
+exist. A full reconcile still runs every hour, and when a certificate is due for renewal.
 """
 
 from __future__ import annotations
@@ -26,6 +26,7 @@ from keeper.maintenance import store as maintenance_store
 from machine import codec, files, state_file
 from machine.state_file import StateFile
 from relations import liveness
+from relations.peer import network
 from tls import renewal
 
 if TYPE_CHECKING:
@@ -44,6 +45,7 @@ class _IdleState(msgspec.Struct, frozen=True):
         message: the message of the active status, without its advisories.
         looks: the result of `_summarize`.
         relations: the IDs of this unit's relations to other applications.
+        unmounted: `Node.unmounted_storage`, or "". Juju sends no event when it is mounted.
     """
 
     at: float
@@ -53,6 +55,7 @@ class _IdleState(msgspec.Struct, frozen=True):
     looks: str
     unit: str = ""
     relations: tuple[int, ...] = ()
+    unmounted: str = ""
 
 
 _CODEC = codec.Codec(_IdleState, {"looks": codec.Form(any_text=True, max_length=1 << 20)})
@@ -77,9 +80,9 @@ def record_idle_state(node: ObservedNode, message: str, relations: tuple[int, ..
     )
     now = time.time()
     due = renewal.next_due([facts for _, facts in node.certificate_facts()], now)
-    idle = _IdleState(
-        now, min(now + MAX_AGE, due), message, place, _summarize(*node.seen), node.unit, relations
-    )
+    until, unmounted = min(now + MAX_AGE, due), str(node.unmounted_storage or "")
+    summary = _summarize(*node.seen)
+    idle = _IdleState(now, until, message, place, summary, node.unit, relations, unmounted)
     try:
         FILE.write(idle)
     except OSError:
@@ -119,6 +122,8 @@ def status_if_unchanged() -> str:
             return ""
         if any(liveness.is_gone(each, idle.unit) for each in idle.relations):
             return ""
+        if idle.unmounted and files.is_mount(pathlib.Path(idle.unmounted)):
+            return ""
         root = DataRoot(pathlib.Path(place.root))
         if disk_watch.describe_owner(root.path):
             return ""
@@ -132,7 +137,11 @@ def status_if_unchanged() -> str:
 def _summarize(etcd: Etcd, disk: Disk) -> str:
     """Return a summary of the state of etcd and the disk, for detecting changes.
 
-    Values that change whenever a client writes are left out.
+    Values that change whenever a client writes are left out. The source addresses of connections
+    to the members are included, because the peer certificate must list them. A member whose own
+    connections are rejected still looks healthy, as long as the others connect to it.
     """
     members = tuple(structs.replace(m, raft_index=0) for m in etcd.members or ())
-    return repr((structs.replace(etcd, members=members), structs.replace(disk, finished=0)))
+    sources = network.source_addresses(url for member in members for url in member.peer_urls)
+    steady = structs.replace(etcd, members=members), structs.replace(disk, finished=0)
+    return repr((*steady, sources))

@@ -56,6 +56,12 @@ def source_address(host: str) -> str | None:
     return None
 
 
+def source_addresses(urls: Iterable[str]) -> tuple[str, ...]:
+    """Return the sorted local addresses that connections to the URLs' hosts would use."""
+    hosts = {urllib.parse.urlsplit(url).hostname or "" for url in urls}
+    return tuple(sorted(filter(None, map(source_address, hosts))))
+
+
 def unit_addresses(model: ops.Model, published: Unit) -> Addresses:
     """Return this unit's addresses.
 

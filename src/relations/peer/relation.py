@@ -14,7 +14,6 @@ import logging
 import re
 import secrets
 import time
-import urllib.parse
 from collections.abc import Callable, Iterable, Mapping
 
 import ops
@@ -612,12 +611,8 @@ class Peers:
         etcd rejects a peer whose certificate does not list the connection's source address. On a
         machine with several networks, the source address may be in none of Juju's bindings.
         """
-        hosts = {
-            urllib.parse.urlsplit(unit.peer_url).hostname or ""
-            for unit in self.units()
-            if unit.peer_url and unit.name != self._charm.unit.name
-        }
-        return tuple(sorted(filter(None, map(network.source_address, hosts))))
+        others = (unit for unit in self.units() if unit.name != self.name)
+        return network.source_addresses(unit.peer_url for unit in others if unit.peer_url)
 
     def _goal_state(self) -> dict[str, str]:
         if self._goals is None:

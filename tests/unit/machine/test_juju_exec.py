@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import fcntl
+import os
 import shutil
 import signal
 import subprocess
+import time
 
 import pytest
 
 import errors
 from machine import hook_lock, juju_exec, processes
+from support import state_files
 
 
 @pytest.mark.parametrize(("outcome", "code"), [("exit 0", 0), ("exit 1", -signal.SIGKILL)])
@@ -70,3 +73,15 @@ def test_pause_after_a_hook_follows_its_startup_time(tmp_path, monkeypatch, star
     script = f'sleep() {{ echo "$@"; }}; {hook_lock.render_wait()}'
     slept = subprocess.check_output(["sh", "-c", script], text=True)
     assert sum(map(float, slept.split())) == pytest.approx(pause)
+
+
+@pytest.mark.parametrize(("age", "started"), [(5, False), (300, True)])
+def test_request_that_was_never_served_starts_its_watcher(tmp_path, monkeypatch, age, started):
+    calls: list[tuple[str, ...]] = []
+    monkeypatch.setattr(juju_exec.systemd, "systemctl", lambda *words, **_: calls.append(words))
+    state_files.redirect(monkeypatch, tmp_path, juju_exec.WAKE, juju_exec.DUE)
+    juju_exec.DUE.write("")
+    os.utime(juju_exec.DUE.path, (time.time() - age,) * 2)
+    juju_exec.clear_requests()
+    assert (("start", "--no-block", juju_exec.WAKE_PATH_UNIT) in calls) == started
+    assert not juju_exec.DUE.exists()

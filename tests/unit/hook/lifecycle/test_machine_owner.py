@@ -448,6 +448,12 @@ def test_removal_without_data_leaves_nothing(machine: Machine, quiet: list[list[
     assert not machine.root.exists()
 
 
+def test_removal_reports_a_service_that_still_runs(machine: Machine, quiet, monkeypatch):
+    machine_owner.claim(FIRST, new)
+    monkeypatch.setattr(removal.systemd, "service_has_cgroup", "etcd.service".__eq__)
+    assert "did not stop etcd.service" in removal.clean_up_machine(FIRST)
+
+
 def test_removal_covers_every_path():
     """Every path outside the data root is either deleted or listed here as an exception."""
     stays = {
@@ -465,6 +471,9 @@ def test_removal_covers_every_path():
         "/var/lib/etcd-charm": "the record goes last",
         "/var/lib/dpkg/updates": "dpkg's",
         "/var/lib/dpkg/lock-frontend": "dpkg's",
+        "/var/lib/dpkg/lock": "dpkg's",
+        "/var/lib/lxd": "LXD's",
+        "/var/snap/lxd/common/lxd": "LXD's",
         "/var/lib/apt/lists/lock": "apt's",
         "/var/lib/juju": "Juju's",
         "/var/log/juju": "Juju's",

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
 import pathlib
 
@@ -20,9 +21,10 @@ from hook import run
 from hook.certificates.manager import CertificateStatus
 from hook.context import local_state
 from hook.context.configurator import EtcdConfigurator
+from hook.reconcile import storage_move
 from hook.restore import prepare
 from machine import files, procfs
-from support import fake_unit
+from support import fake_unit, state_files
 
 URL = "https://198.18.0.1:2380"
 
@@ -186,6 +188,26 @@ def test_data_is_not_moved_to_storage_that_is_too_small(
     )
     assert node.move_to is None, "no move, and so no restart, is planned"
     assert str(node.root.path) in problem.message
+
+
+def test_failed_move_is_repeated_only_on_request(monkeypatch, tmp_path: pathlib.Path):
+    def copy_tree(*_: object) -> None:
+        raise OSError(errno.EROFS, os.strerror(errno.EROFS))
+
+    node = fake_unit.create(tmp_path, storage=tmp_path / "storage")
+    node.root.create_current(Stamp("one", 1, 77, "etcd-0"))
+    calls: list[str] = []
+    state_files.redirect(monkeypatch, tmp_path, storage_move.FAILURE_FILE)
+    monkeypatch.setattr(service, "stop", lambda: calls.append("stop"))
+    monkeypatch.setattr(service, "start", lambda: calls.append("start"))
+    monkeypatch.setattr(files, "owner_ids", lambda *_: (-1, -1))
+    monkeypatch.setattr(files, "copy_tree", copy_tree)
+    with pytest.raises(OSError, match="Read-only"):
+        storage_move.move_data(node, node.storage)
+    assert (calls, node.root.stamp().token) == (["stop", "start"], "one")
+    assert "Read-only" in storage_move.find_obstacle(node, node.storage)
+    node.peers.set_state("restart-request", "again")
+    assert storage_move.find_obstacle(node, node.storage) == ""
 
 
 @pytest.mark.parametrize("skip_backup", [True, False])

@@ -26,6 +26,7 @@ from hook.unit_status import UnitStatus
 from keeper import reporting
 from keeper.maintenance import store as maintenance_store
 from machine import apt, juju_exec
+from relations.peer import network
 from support import keeper_config, state_files
 from support.any_record import replace
 from tls import certificate, pem_files
@@ -51,6 +52,7 @@ class Unit:
             root=root,
             local_url="https://127.0.0.1:2379",
             move_to=None,
+            unmounted_storage=None,
             seen=Observation(ETCD, root.inspect_disk()),
             unit_endpoints=lambda: ("https://127.0.0.1:2379", "https://198.18.0.1:2379"),
             certificate_facts=lambda: [("server", each) for each in self.certificates],
@@ -121,6 +123,20 @@ def test_new_data_needs_reconcile(unit):
     kept = unit.node.root.prepared_dir / "token"
     kept.mkdir()
     (kept / "stamp.json").touch()
+    assert fast_path.status_if_unchanged() == ""
+
+
+def test_late_mount_of_storage_needs_reconcile(unit, monkeypatch, tmp_path):
+    unit.node.unmounted_storage = tmp_path / "storage"
+    fast_path.record_idle_state(unit.node, MESSAGE)
+    assert fast_path.status_if_unchanged() == MESSAGE
+    monkeypatch.setattr(fast_path.files, "is_mount", unit.node.unmounted_storage.__eq__)
+    assert fast_path.status_if_unchanged() == ""
+
+
+def test_new_source_address_needs_reconcile(unit, monkeypatch):
+    """The members stay healthy, but the other one rejects this member's certificate."""
+    monkeypatch.setattr(network, "source_address", lambda _: "198.51.100.7")
     assert fast_path.status_if_unchanged() == ""
 
 
