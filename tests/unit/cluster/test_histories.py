@@ -201,7 +201,6 @@ def _ignore_boots(view, pending=reboot_policy.list_pending):
         (reboot_policy, "list_unready", lambda *_: [], "is away"),
         (reboot_policy, "list_pending", _ignore_boots, "unasked"),
         (rolling_restart, "_prepare_to_stop", lambda *_: (), "as the raft leader"),
-        (reboot_policy, "find_obstacles", _overlook(RebootObstacle.NOT_REBOOTED), "again"),
         (reboot_policy, "find_obstacles", _overlook(RebootObstacle.DPKG), "despite dpkg"),
         (reboot_policy, "find_obstacles", _overlook(RebootObstacle.BACKUP), "backup"),
         (reboot_policy, "find_obstacles", _overlook(RebootObstacle.CONTAINERS), "despite cont"),
@@ -216,6 +215,14 @@ def test_unsafe_reboot_is_detected(monkeypatch, module, name, bug, violation) ->
 
 
 @pytest.mark.slow
+def test_repeated_stop_for_an_ignored_reboot_is_detected(monkeypatch) -> None:
+    monkeypatch.setattr(reboot_policy, "find_obstacles", _overlook(RebootObstacle.NOT_REBOOTED))
+    monkeypatch.setattr(reboot_policy, "has_asked_juju", lambda *_: False)
+    with pytest.raises(simulator.Violation, match="stops etcd again"):
+        test_histories_with_reboots_keep_invariants(range(500))
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("rule", [reboot_round.end_round, reboot_round.record_boots])
 def test_round_that_never_ends_is_detected(rule) -> None:
     with (
@@ -225,7 +232,7 @@ def test_round_that_never_ends_is_detected(rule) -> None:
         test_histories_with_late_hooks_keep_invariants(range(500))
 
 
-@pytest.mark.parametrize("seeds", [range(10), slow(range(10, 500))], ids=["few", "many"])
+@pytest.mark.parametrize("seeds", [range(5), slow(range(5, 500))], ids=["few", "many"])
 def test_histories_with_late_hooks_keep_invariants(seeds: range) -> None:
     for seed in seeds:
         late_hooks.History(seed).run()
