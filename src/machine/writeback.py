@@ -4,16 +4,15 @@ from __future__ import annotations
 
 import contextlib
 import ctypes
+import fcntl
 import os
+import pathlib
 import signal
 import time
-from typing import TYPE_CHECKING
+import uuid
 
 import background
 from machine import files
-
-if TYPE_CHECKING:
-    import pathlib
 
 THROTTLE_INTERVAL = 0.01
 """Seconds between calls of `Throttle.check`. A program can write about 10 MB in that time."""
@@ -21,6 +20,9 @@ _INTERVAL = 0.1  # seconds between flushes
 # The longest pause, in seconds. A temporary etcd reserves 64 MB for each log file without writing
 # it, which would otherwise cause a long pause.
 _MAX_PAUSE = 0.5
+_BTRFS = pathlib.Path("/sys/fs/btrfs")
+_BTRFS_IOC_FS_INFO = 0x8400941F  # fills 1024 bytes, with the file system's UUID at byte 16
+_BTRFS_COUNTERS = ("bytes_may_use", "bytes_reserved", "bytes_used")  # a write passes through each
 
 
 def flush(directory: pathlib.Path | str) -> None:
@@ -61,24 +63,48 @@ class Throttle:
 
     Writes are measured as the fall in free space, because this process may not be allowed to see
     the files. So other programs' writes count too. Those during a pause are ignored, so that they
-    cannot keep the group suspended.
+    cannot keep the group suspended. The free space of Btrfs falls only when a transaction is
+    committed, which is too late, so its own counters are read instead.
     """
 
     def __init__(self, directory: pathlib.Path, rate: float) -> None:
         self._directory = directory
         self._rate = rate
-        self._free = files.free_bytes(directory)
+        self._counters = _find_btrfs_counters(directory)
+        self._free = self._measure()
         self._since = time.monotonic()
 
     def check(self, group: int) -> None:
         """Pause a process group if it has written faster than the limit since the last call."""
-        free = files.free_bytes(self._directory)
+        free = self._measure()
         ahead = (self._free - free) / self._rate - (time.monotonic() - self._since)
         if ahead > 0:
             os.killpg(group, signal.SIGSTOP)
             try:
                 time.sleep(min(ahead, _MAX_PAUSE))
-                free = files.free_bytes(self._directory)
+                free = self._measure()
             finally:
                 os.killpg(group, signal.SIGCONT)
         self._free, self._since = free, time.monotonic()
+
+    def _measure(self) -> int:
+        """Return a number of bytes that falls with each write."""
+        if self._counters:
+            return -sum(int(counter.read_bytes()) for counter in self._counters)
+        return files.free_bytes(self._directory)
+
+
+def _find_btrfs_counters(directory: pathlib.Path) -> list[pathlib.Path]:
+    """Return the files that count the data on a directory's Btrfs, or [] if there are none."""
+    try:
+        existing = next(each for each in (directory, *directory.parents) if each.exists())
+        descriptor = os.open(existing, os.O_RDONLY | os.O_DIRECTORY)
+        try:
+            info = fcntl.ioctl(descriptor, _BTRFS_IOC_FS_INFO, bytes(1024))
+        finally:
+            os.close(descriptor)
+    except OSError:  # It is another file system.
+        return []
+    folder = _BTRFS / str(uuid.UUID(bytes=info[16:32])) / "allocation/data"
+    counters = [folder / name for name in _BTRFS_COUNTERS]
+    return counters if all(os.access(each, os.R_OK) for each in counters) else []

@@ -145,7 +145,8 @@ def test_no_path_is_declared_twice():
 
 OTHER_FILES = {
     "the mechanism itself": "state_file files ownership.reclaim",
-    "the kernel's files": "procfs systemd processes.lower_priority stall._threads_in_disk_wait",
+    "the kernel's files": "procfs systemd processes.lower_priority stall._threads_in_disk_wait"
+    " writeback._measure",
     "the charm's own sources": "cos parameters.declarations __init__._definitions",
     "the configuration of other programs": "config config_check temporary libraries"
     " service.configured_data_root service.fingerprint admin_command.ensure",

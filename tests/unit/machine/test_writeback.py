@@ -66,3 +66,22 @@ def test_interrupted_throttle_resumes_the_group(tmp_path, monkeypatch):
     with pytest.raises(SystemExit):
         disk.write(40, 0.1)
     assert disk.events == [signal.SIGSTOP, signal.SIGCONT]
+
+
+def test_throttle_reads_the_counters_of_btrfs(tmp_path, monkeypatch):
+    """Its free space does not change while the writes are still in memory."""
+    folder = tmp_path / "00000000-0000-0000-0000-000000000000/allocation/data"
+    folder.mkdir(parents=True)
+
+    def count(*values):
+        for name, value in zip(writeback._BTRFS_COUNTERS, values, strict=True):
+            (folder / name).write_text(f"{value}\n")
+
+    count(0, 0, 500)
+    monkeypatch.setattr(writeback, "_BTRFS", tmp_path)
+    monkeypatch.setattr(writeback.fcntl, "ioctl", lambda _, __, info: info)
+    disk = Disk(monkeypatch, tmp_path)
+    count(40, 0, 500)
+    assert disk.write(0, 0.1) == [signal.SIGSTOP, 0.3, signal.SIGCONT]
+    count(0, 0, 540)
+    assert disk.write(40, 0.1) == []  # The commit is not a second write.
