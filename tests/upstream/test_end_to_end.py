@@ -5,8 +5,12 @@ import pytest
 from support.host_lock import use_host
 from upstream import go_tests, left_out
 
-ALONE = "TestWatchDelay"
-"""These tests load the server fully, and fail if a watch event then takes over 150 ms."""
+ALONE = (
+    "TestWatchDelay",  # A watch event may take 150 ms, under a full load of reads.
+    "TestCtlV3AuthCertCNWithWithConcurrentOperation",  # 100 passwords are hashed in 40 seconds.
+    "TestEtcdHealthyWithTinySnapshotCatchupEntries",  # etcdctl runs 1,000 times in 30 seconds.
+)
+"""The beginnings of the names of the tests that need the host's cores to themselves."""
 TESTS = sorted(go_tests.list_tests(), key=lambda test: not test.name.startswith(ALONE))
 LEFT_OUT = left_out.read()
 
