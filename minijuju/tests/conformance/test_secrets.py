@@ -1,15 +1,15 @@
 """Secrets: which revision a unit reads, and which secret hooks run."""
 
+import base64
 import json
-from typing import TYPE_CHECKING
+import pathlib
+import tempfile
 
 import jubilant
 import pytest
+import yaml
 
 from conformance import prober as probers
-
-if TYPE_CHECKING:
-    import pathlib
 
 OWNER, USER = "own", "use"
 READER = "use/0"
@@ -216,6 +216,36 @@ def test_secrets_are_listed_and_revealed(prober: probers.Prober) -> None:
     assert revealed.content == {"pass": "shown"}
     access = prober.juju.show_secret(uri).access or []
     assert [(one.target, one.role) for one in access] == [(f"application-{USER}", "view")]
+
+
+def test_trap_50_secret_file_is_stored_as_bytes(prober: probers.Prober) -> None:
+    content = b"caf\xe9\r\n"
+    # The Juju snap can read files in the home directory, but not in /tmp.
+    with tempfile.NamedTemporaryFile(dir=pathlib.Path.home(), prefix="juju-secret-") as file:
+        file.write(content)
+        file.flush()
+        uri = prober.juju.cli("add-secret", "bytes", f"key#file={file.name}").strip()
+    prober.juju.grant_secret("bytes", USER)
+    assert _get_secret(prober, READER, uri) == {"key": "caf\ufffd\r\n"}
+    encoded = prober.tool_json(READER, "secret-get", uri, "key#base64", "--format=json")
+    assert base64.b64decode(encoded) == content
+    (shown,) = yaml.safe_load(prober.juju.cli("show-secret", uri, "--reveal")).values()
+    assert shown["content"] == {"key": content}
+
+    script = 'printf "caf\\351" > /tmp/bytes; id=$(secret-add key#file=/tmp/bytes); '
+    calls = prober.run_steps(READER, script + "secret-get $id key#base64")
+    assert base64.b64decode(_last_output(calls)) == b"caf\xe9"
+
+
+@pytest.mark.minijuju
+def test_failed_reveal_exits_with_zero(prober: probers.Prober) -> None:
+    uri = _add_secret(prober, "pass=hidden")
+    prober.juju.cli("chaos", "fail-reveal")
+    (shown,) = yaml.safe_load(prober.juju.cli("show-secret", uri, "--reveal")).values()
+    assert {"error", "checksum", "content"} & shown.keys() == {"error"}
+    assert "error:" not in prober.juju.cli("show-secret", uri)
+    prober.juju.cli("chaos", "allow-reveal")
+    assert prober.juju.show_secret(uri, reveal=True).content == {"pass": "hidden"}
 
 
 def test_expired_secret_notifies_owner(

@@ -35,6 +35,35 @@ def test_peer_relation_breaks_before_stop_after_agent_restart(prober: probers.Pr
     assert listed["out"].strip() == "[]"
 
 
+def test_trap_48_peer_relation_ends_last(prober: probers.Prober, probe: pathlib.Path) -> None:
+    prober.juju.deploy(probe, "near", num_units=2, to=["0", "0"])
+    mark = prober.mark()
+    prober.juju.integrate("near:sink", f"{APP}:source")
+    prober.expect("near/1", "sink-relation-joined", mark)
+    prober.expect("near/1", "mates-relation-joined")
+    prober.settle()
+    prober.set_unit_plan("near/1", stop=[["relation-ids", "mates"]])
+    mark = prober.mark()
+    prober.juju.remove_unit("near/1")
+    prober.wait_until_removed("near/1")
+    assert prober.event_names("near/1", after=mark)[:4] == [
+        *("sink-relation-departed", "sink-relation-broken", "mates-relation-departed", "stop")
+    ]
+    (listed,) = prober.expect("near/1", "stop", mark).calls
+    assert listed["out"].startswith("mates:")
+
+
+def test_trap_49_broken_has_no_remote_application_after_agent_restart(
+    prober: probers.Prober,
+) -> None:
+    prober.shell("0", "systemctl restart jujud-machine-0")
+    prober.settle()
+    mark = prober.mark()
+    prober.juju.remove_application("near")
+    assert prober.expect(f"{APP}/0", "source-relation-broken", mark).env["JUJU_REMOTE_APP"] == ""
+    prober.until(lambda: "near" not in prober.juju.status().apps, "removal of near")
+
+
 def test_attachment_in_destroyed_model_depends_on_juju_version(prober: probers.Prober) -> None:
     unit = f"{APP}/0"
     (volume,) = prober.tool_json(unit, "storage-list", "data", "--format=json")

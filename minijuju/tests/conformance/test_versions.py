@@ -65,6 +65,55 @@ def test_ssh_without_a_key_depends_on_juju_version(
     assert prober.juju.ssh(f"{APP}/0", "whoami").strip() == "ubuntu"
 
 
+def test_direct_ssh_depends_on_juju_version(prober: probers.Prober) -> None:
+    if not prober.behaviour.ssh_through_controller:
+        with probers.expect_error() as text:
+            prober.juju.cli("ssh", "--direct", f"{APP}/0", "true")
+        assert "not defined: --direct" in text[0]
+        return
+    assert prober.juju.cli("ssh", "--direct", f"{APP}/0", "whoami").strip() == "ubuntu"
+    assert prober.juju.cli("ssh", f"root@{APP}/0", "whoami").strip() == "ubuntu"
+
+
+def test_filtered_status_depends_on_juju_version(prober: probers.Prober) -> None:
+    shown = json.loads(prober.juju.cli("status", COLOCATED, "--format", "json"))
+    units = {unit for app in shown["applications"].values() for unit in app["units"]}
+    neighbours = {f"{APP}/0"} if prober.behaviour.status_of_neighbours else set()
+    assert (units, list(shown["machines"])) == ({f"{COLOCATED}/0", *neighbours}, ["0"])
+
+
+def test_config_file_depends_on_juju_version(prober: probers.Prober) -> None:
+    command, document = ("config", COLOCATED, "--file", "-"), f"{COLOCATED}: {{text: from a file}}"
+    if prober.behaviour.config_file:
+        prober.juju.cli(*command, stdin=document)
+        assert prober.juju.config(COLOCATED)["text"] == "from a file"
+        prober.settle()
+        return
+    with probers.expect_error() as text:
+        prober.juju.cli(*command, stdin=document)
+    assert "not implemented" in text[0]
+
+
+@pytest.mark.minijuju
+def test_secret_changed_across_models_depends_on_juju_version(prober: probers.Prober) -> None:
+    leader, follower = _leader_and_follower(prober)
+    consumer = f"{COLOCATED}/0"
+    prober.juju.model_config({"minijuju-remote-applications": COLOCATED})
+    script = "id=$(secret-add key=old); secret-grant -r $(relation-ids source) $id; echo -n $id"
+    (added,) = prober.run_steps(leader, script)
+    for reader in (consumer, follower):
+        assert prober.tool_json(reader, "secret-get", added["out"], "--format=json")
+    mark = prober.mark()
+    prober.run_steps(leader, ["secret-set", added["out"], "key=new"])
+    prober.expect(follower, "secret-changed", mark)
+    prober.settle()
+    announced = "secret-changed" in prober.event_names(consumer, after=mark)
+    assert announced == prober.behaviour.remote_secret_changed
+    read = ("secret-get", added["out"], "--refresh", "--format=json")
+    assert prober.tool_json(consumer, *read) == {"key": "new"}
+    prober.juju.model_config({"minijuju-remote-applications": ""})
+
+
 def test_version_is_reported_consistently(
     prober: probers.Prober,
 ) -> None:

@@ -459,3 +459,24 @@ def test_relation_suspended_before_created_hook_waits_for_resume(world: worlds.W
     with world.store.transaction():
         world.state.relations[relation.id].suspended = False
     assert {"one/0:db-relation-created", "two/0:backend-relation-joined"} <= set(world.run())
+
+
+@pytest.mark.parametrize("restarted", [False, True])
+def test_agent_restart_changes_the_end_of_relations(world: worlds.World, restarted: bool) -> None:
+    world.deploy("probe", 2)
+    world.deploy("client")
+    world.integrate("probe:db", "client:backend")
+    world.run()
+    if restarted:
+        world.restart("probe/1")
+        world.run()
+    listed: list[str] = []
+    world.scripts["stop"] = lambda tools: listed.append(tools("relation-ids", "mates"))
+    world.remove_unit("probe/1")
+    ran = [name.removeprefix("probe/1:") for name in world.run("probe/1")]
+    remote_app = world.environment("probe/1", "db-relation-broken").JUJU_REMOTE_APP
+    if restarted:
+        assert (remote_app, listed) == ("", [""])
+        return
+    assert (remote_app, listed) == ("client", ["mates:0\n"])
+    assert ran[:3] == ["db-relation-departed", "db-relation-broken", "mates-relation-departed"]

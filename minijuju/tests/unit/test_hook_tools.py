@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from minijuju.agent import toolkit
-from minijuju.model import records
+from minijuju.model import errors, records
 from minijuju.model.rules import relations, secrets
 
 if TYPE_CHECKING:
@@ -142,6 +142,25 @@ def test_secret_changed_runs_once_per_revision(world: worlds.World, in_hook: Any
     assert seen == ["one\n", "two\n", "two\n"]
     leader = world.state.applications["probe"].lease.holder
     assert world.environment(leader, "secret-remove").JUJU_SECRET_REVISION == "1"
+
+
+def test_secret_holds_bytes(in_hook: Any) -> None:
+    output: list[str] = []
+
+    def act(tools: worlds.Tools) -> None:
+        uri = tools("secret-add", "key#base64=Y2Fm6Q0K").strip()  # "café" in Latin-1, and CRLF
+        output.extend(
+            tools("secret-get", uri, key, "--format=json") for key in ("key", "key#base64")
+        )
+
+    in_hook(act)
+    assert list(map(json.loads, output)) == ["caf\ufffd\r\n", "Y2Fm6Q0K"]
+
+
+def test_secret_size_limit_counts_base64() -> None:
+    assert secrets.decode_content({"key": "x" * 750_000})
+    with pytest.raises(errors.JujuError, match="too large: 1000004 bytes"):
+        secrets.decode_content({"key": "x" * 750_001})
 
 
 def test_duplicate_secret_label_fails_the_hook(world: worlds.World, in_hook: Any) -> None:

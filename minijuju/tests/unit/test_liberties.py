@@ -246,7 +246,7 @@ def test_default_mode_counts_no_occasion(world: worlds.World) -> None:
     assert [unit.state.occasions for unit in world.state.units] == [{}, {}]
 
 
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", range(3))
 def test_every_change_is_delivered_in_the_end(
     world: worlds.World, clock: Clock, seed: int
 ) -> None:

@@ -5,7 +5,6 @@ for a failure and 2 for invalid arguments, and errors go to stderr as `ERROR <te
 """
 
 import dataclasses
-import json
 from typing import Any
 lazy from collections.abc import Callable
 
@@ -213,7 +212,7 @@ def parse(spec: Spec, argv: list[str]) -> tuple[dict[str, Any], list[str]]:
 def render(form: str, value: Any) -> str:
     """Format a tool's result as `json`, `yaml` or `smart`."""
     if form == "json":
-        return json.dumps(value, separators=(",", ":"), ensure_ascii=False) + "\n"
+        return formats.dump(value, "json") + "\n"
     if form == "yaml":
         return formats.yaml_text(formats.sort_keys(value))
     if value is None or value == "":

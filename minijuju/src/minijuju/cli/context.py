@@ -110,10 +110,17 @@ def read_file(path: str) -> str:
     Raises:
         errors.JujuError: the file cannot be read.
     """
-    if path == "-":
-        return sys.stdin.read()
+    return sys.stdin.read() if path == "-" else read_bytes(path).decode()
+
+
+def read_bytes(path: str) -> bytes:
+    """Return the content of a local file.
+
+    Raises:
+        errors.JujuError: the file cannot be read.
+    """
     try:
-        with open(path, encoding="utf-8") as stream:
+        with open(path, "rb") as stream:
             return stream.read()
     except OSError as error:
         raise errors.JujuError(f"open {path}: {(error.strerror or str(error)).lower()}") from None

@@ -117,7 +117,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
         f"{_MODEL} {_SHOW} wait= background params= string-args utc color no-color parallel "
         "execution-group=",
     ),
-    "scp": ("tasks.scp", f"{_MODEL} container= no-host-key-checks proxy remote"),
+    "scp": ("tasks.scp", f"{_MODEL} container= direct no-host-key-checks proxy remote"),
     "secrets": ("secrets.secrets", f"{_MODEL} {_SHOW} owner="),
     "set-constraints": ("applications.constraints", _MODEL),
     "set-model-constraints": ("models.set_model_constraints", _MODEL),
@@ -134,7 +134,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "show-task": ("tasks.show_task", f"{_MODEL} {_SHOW} utc wait= watch"),
     "show-unit": ("showing.show_unit", f"{_MODEL} {_SHOW} app endpoint= related-unit="),
     "spaces": ("models.spaces", f"{_MODEL} {_SHOW} short"),
-    "ssh": ("tasks.ssh", f"{_MODEL} container= no-host-key-checks proxy pty= remote"),
+    "ssh": ("tasks.ssh", f"{_MODEL} container= direct no-host-key-checks proxy pty= remote"),
     "status": (
         "showing.status",
         f"{_MODEL} {_SHOW} relations integrations storage color no-color utc "

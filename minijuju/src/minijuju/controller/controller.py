@@ -291,12 +291,16 @@ class Controller(
         application: str,
         values: dict[str, str] | None = None,
         reset: list[str] | None = None,
+        from_file: bool = False,
     ) -> None:
         """Set the options in `values`, and reset the options in `reset` to their defaults.
 
         The values are strings. The caller must replace an `@FILE` value with the file's content.
+        `from_file` says that they come from `--file`.
         """
         state = self.state(model)
+        if from_file and not state.behaviour.config_file:
+            raise errors.JujuError("config yaml not supported not implemented")
         with self.store.transaction():
             record = state.application(application)
             deployment.set_config(state, record, values or {}, reset or [])

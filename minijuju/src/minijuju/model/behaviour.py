@@ -104,6 +104,36 @@ class Behaviour:
         source="observed on Juju 4.0.18 (LXD), intermittent",
         test="test_last_hook_of_removed_unit_depends_on_juju_version",
     )
+    remote_secret_changed: bool = _differs(
+        "A consumer in another model runs `secret-changed` for the offered application's secret",
+        *(False, True),
+        labels=("no", "yes (assumed)"),
+        source="observed on Juju 3.6.26 (LXD); 4.0 was not checked",
+        test="test_secret_changed_across_models_depends_on_juju_version",
+    )
+    config_file: bool = _differs(
+        "`config APPLICATION --file`",
+        *(True, False),
+        labels=("works", "`not implemented`"),
+        source="observed on Juju 4.0 (LXD); source code of 4.1.0",
+        test="test_config_file_depends_on_juju_version",
+    )
+    status_of_neighbours: bool = _differs(
+        "`status APPLICATION` also lists the other units of the application's machines",
+        *(True, False),
+        labels=ONLY_IN_3_6,
+        source="observed on Juju 3.6 (LXD); source code of 4.1.0",
+        test="test_filtered_status_depends_on_juju_version",
+    )
+    ssh_through_controller: bool = _differs(
+        "`ssh` and `scp` go through the controller, where `USER@` has no effect, unless they get "
+        "`--direct`",
+        *(False, False),
+        labels=("no; there is no such flag", "no; there is no such flag"),
+        in_4_1=(True, "yes"),
+        source="source code of 4.1.0",
+        test="test_direct_ssh_depends_on_juju_version",
+    )
     new_endpoints: bool = _differs(
         "`refresh` to a charm with an additional endpoint",
         *(True, False),
@@ -315,7 +345,8 @@ LIMITATIONS = (
         "test_unsupported_command_rejected",
     ),
     Limitation(
-        "Offers, cross-model relations, several controllers, clouds, credentials, users",
+        "Offers, cross-model relations, several controllers, clouds, credentials, users; on 4.0, "
+        "a consumed offer keeps a local charm of the same name from being deployed",
         "an error; one controller, one cloud, one user",
         "test_unsupported_command_rejected",
     ),
@@ -323,8 +354,8 @@ LIMITATIONS = (
         "A cross-model relation has another model's UUID, hides the consumer's name, and limits "
         "the sharing of secrets",
         "with the model option `minijuju-remote-applications=APP,...`, `relation-model-get` gives "
-        "another UUID between these applications and the others, and on 4.0 they keep listing "
-        "the others' removed units; nothing else changes",
+        "another UUID between these applications and the others, and they miss the hooks that "
+        "the table above names; nothing else changes",
         "test_remote_application_appears_to_be_in_another_model",
     ),
     Limitation(
@@ -375,10 +406,16 @@ LIMITATIONS = (
         "none: a test that waits for it passes on both",
     ),
     Limitation(
-        "After its agent has restarted, a unit that is being removed runs the peer relation's "
-        "`broken` before `stop`, and `JUJU_REMOTE_APP` may be empty in any `broken` (a defect)",
-        "the same order of hooks; `JUJU_REMOTE_APP` is empty only for the peer relation",
-        "test_peer_relation_breaks_before_stop_after_agent_restart",
+        "A client of one version works with a controller of another; the client of 4.1 then needs "
+        "`--direct` for `ssh` and `scp` (read in the source, not run)",
+        "the client behaves like that of the model's version",
+        "test_direct_ssh_depends_on_juju_version",
+    ),
+    Limitation(
+        "If the secret backend fails, `show-secret --reveal` prints an `error` instead of the "
+        "content, and exits with 0 (read in the source of 3.6.31 and 4.1.0, not run)",
+        "only after `minijuju chaos fail-reveal`; hooks and other commands are not affected",
+        "test_failed_reveal_exits_with_zero",
     ),
     Limitation(
         "3.6: `destroy-model` hangs after it has deleted a volume's attachment (a defect)",

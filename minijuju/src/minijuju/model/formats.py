@@ -9,6 +9,9 @@ lazy import yaml
 
 type Row = list[str]
 
+_INVALID_BYTE = re.compile("[\udc80-\udcff]")
+"""A byte that is not UTF-8. Go replaces it in JSON, and uses `!!binary` in YAML."""
+
 
 class FormatError(Exception):
     """The command does not support the requested format. Juju exits with 2 in this case."""
@@ -17,7 +20,8 @@ class FormatError(Exception):
 def dump(data: Any, form: str) -> str:
     """Render `data` as `json` or `yaml`, without a trailing newline."""
     if form == "json":
-        return json.dumps(data, ensure_ascii=False, separators=(",", ":"))
+        text = json.dumps(data, ensure_ascii=False, separators=(",", ":"))
+        return _INVALID_BYTE.sub("\ufffd", text)
     if form == "yaml":
         return yaml_text(data).rstrip("\n")
     raise FormatError(f'invalid value "{form}" for option --format: unknown format "{form}"')
@@ -38,6 +42,8 @@ def _dumper() -> Any:
 
     def text(dumper: Any, value: str) -> Any:
         tag = "tag:yaml.org,2002:str"
+        if _INVALID_BYTE.search(value):
+            return dumper.represent_binary(value.encode(errors="surrogateescape"))
         if "\n" in value:
             return dumper.represent_scalar(tag, value, style="|")
         plain = dumper.resolve(yaml.ScalarNode, value, (True, False)) == tag

@@ -43,6 +43,8 @@ class Model:
     """The Juju version to imitate, as a key of `behaviour.BEHAVIOURS`."""
     ssh_keys: list[str] = dataclasses.field(default_factory=list)
     sequences: dict[str, int] = dataclasses.field(default_factory=dict)
+    fails_reveal: bool = False
+    """Whether `show-secret --reveal` cannot read the secret backend. This is an injected fault."""
 
     def next(self, sequence: str) -> int:
         """Return the next number of a sequence, starting at 0. Call this in a transaction."""
@@ -151,7 +153,10 @@ class LocalRelation:
     departs: bool = False
     """Whether `relation-departed` runs for the members of the dropped relation."""
     reloaded: bool = False
-    """Whether the agent has restarted since it entered. It then forgets that this is a peer."""
+    """Whether the agent has restarted since it entered the relation.
+
+    It has then forgotten the remote application's name, and whether this is a peer relation.
+    """
 
 
 @dataclasses.dataclass
@@ -309,6 +314,8 @@ class Relation:
 @dataclasses.dataclass
 class Revision:
     """A revision of a secret, with its values in plain text.
+
+    A value is any bytes. Those that are not UTF-8 are kept as `surrogateescape` decodes them.
 
     `expired_told` is the time at which `secret-expired` last ran for it, or 0.
     """

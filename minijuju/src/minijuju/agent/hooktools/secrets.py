@@ -47,7 +47,8 @@ def _secret_content(call: toolkit.Call, words: list[str]) -> dict[str, str]:
         if not given:
             raise toolkit.UsageError(f'invalid secret value "{word}"')
         if key.endswith("#file"):
-            key, value = key.removesuffix("#file"), call.read(value).decode()
+            key = key.removesuffix("#file")
+            value = call.read(value).decode(errors="surrogateescape")
         data[key] = value
     return secrets.decode_content(data) if data else {}
 
@@ -59,7 +60,7 @@ def _secret_options(call: toolkit.Call) -> Mapping[str, str]:
 
 @toolkit.tool("secret-get", values="label", switches="refresh peek", form="yaml")
 def secret_get(call: toolkit.Call) -> Any:
-    """Print a secret's content."""
+    """Print a secret's content, or the value of `KEY` or `KEY#base64`."""
     refresh, peek = bool(call.flags.get("refresh")), bool(call.flags.get("peek"))
     if refresh and peek:
         raise toolkit.UsageError("specify one of --peek or --refresh but not both")
@@ -71,9 +72,12 @@ def secret_get(call: toolkit.Call) -> Any:
     data = call.context.secrets.read(
         uri, label, refresh=refresh, peek=peek, leader=call.context.is_leader()
     )
-    if key and key not in data:
-        raise errors.JujuError(f'secret key value "{key}" not found')
-    return data[key] if key else data
+    if not key:
+        return data
+    name = key.removesuffix("#base64")
+    if name not in data:
+        raise errors.JujuError(f'secret key value "{name}" not found')
+    return data[name] if name == key else secrets.to_base64(data[name])
 
 
 @toolkit.tool("secret-info-get", values="label", form="yaml")

@@ -248,7 +248,10 @@ def config(ctx: context.Context) -> int:
         values = {**_config_from_file(ctx.flags.text("file"), application), **values}
     reset = ctx.flags.csv("reset")
     if values or reset:
-        ctx.call("config", application=application, values=values, reset=reset)
+        from_file = ctx.flags.given("file")
+        ctx.call(
+            "config", application=application, values=values, reset=reset, from_file=from_file
+        )
         return 0
     shown = ctx.view("config", application=application)
     if not keys:

@@ -385,7 +385,14 @@ def chaos(ctx: context.Context) -> int:
 
     `chaos drop-relation ID...` deletes relations without `relation-broken`. The units still list
     them. With --departed, the units run `relation-departed` after the deletion.
+
+    After `chaos fail-reveal`, `show-secret --reveal` prints an error instead of the content, and
+    exits with 0. `chaos allow-reveal` undoes this.
     """
+    if ctx.arguments[:1] in (["fail-reveal"], ["allow-reveal"]):
+        ctx.require_at_most(1)
+        ctx.call("fail-reveal", fails=ctx.arguments[0] == "fail-reveal")
+        return 0
     ctx.require_at_least(2, "action and machine")
     action, *machines = ctx.arguments
     if action == "drop-relation":
@@ -395,7 +402,8 @@ def chaos(ctx: context.Context) -> int:
         raise argv.UsageError("--to MACHINES is required by chaos mute and invalid otherwise")
     if action not in MACHINE_FAULTS:
         raise argv.UsageError(
-            f'unknown chaos action "{action}": use {", ".join(MACHINE_FAULTS)} or drop-relation'
+            f'unknown chaos action "{action}": use {", ".join(MACHINE_FAULTS)}, drop-relation, '
+            "fail-reveal or allow-reveal"
         )
 
     def inject(machine: str) -> str:

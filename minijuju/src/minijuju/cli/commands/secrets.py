@@ -13,10 +13,11 @@ def _content(ctx: context.Context, words: list[str]) -> dict[str, str]:
         read = context.read_yaml(ctx.flags.text("file"), as_text=True)
         values = {key: context.scalar_text(value) for key, value in read.items()}
     for key, value in argv.parse_pairs(words).items():
-        name, mark, kind = key.partition("#")
-        values[name if kind == "file" else name + mark + kind] = (
-            context.read_file(value) if kind == "file" else value
-        )
+        if key.endswith("#file"):
+            content = context.read_bytes(value)
+            values[key.removesuffix("#file")] = content.decode(errors="surrogateescape")
+        else:
+            values[key] = value
     return values
 
 
@@ -83,12 +84,14 @@ def secrets(ctx: context.Context) -> int:
 
 def show_secret(ctx: context.Context) -> int:
     """Show a secret: `show-secret NAME|URI [--reveal] [--revisions] [--revision N]`."""
-    return ctx.write_output(
-        ctx.view(
-            "show_secret",
-            secret=ctx.single_argument("secret URI"),
-            reveal=ctx.flags.enabled("reveal"),
-            revisions=ctx.flags.enabled("revisions"),
-            revision=ctx.flags.integer("revision", 0) or None,
-        )
+    found = ctx.view(
+        "show_secret",
+        secret=ctx.single_argument("secret URI"),
+        reveal=ctx.flags.enabled("reveal"),
+        revisions=ctx.flags.enabled("revisions"),
+        revision=ctx.flags.integer("revision", 0) or None,
     )
+    for shown in found.values():
+        if "content" in shown and ctx.flags.text("format", "yaml") == "yaml":
+            shown["content"] = shown["content"]["Data"]  # Only Juju's JSON has this level.
+    return ctx.write_output(found)

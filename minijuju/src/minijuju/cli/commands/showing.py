@@ -4,7 +4,7 @@ from typing import Any
 lazy import time
 
 lazy from minijuju.cli import argv, context
-lazy from minijuju.model import errors, formats
+lazy from minijuju.model import behaviour, errors, formats
 
 _LOG_COLUMNS = ("entity", "time", "level", "module", "message")
 
@@ -38,17 +38,26 @@ def _print_status(ctx: context.Context) -> int:
 
 
 def filter_status(data: dict[str, Any], names: list[str]) -> dict[str, Any]:
-    """Return the status with only the named applications and units, and their machines."""
+    """Return the status with only the named applications and units, and their machines.
+
+    Some versions of Juju also keep the other units of those machines.
+    """
+    machine_of = {
+        unit: shown.get("machine")
+        for app in data["applications"].values()
+        for unit, shown in (app.get("units") or {}).items()
+    }
+    wanted = {unit for unit in machine_of if unit in names or unit.partition("/")[0] in names}
+    machines = {machine_of[unit] for unit in wanted}
+    if behaviour.for_version(data["model"]["version"]).status_of_neighbours:
+        wanted |= {unit for unit, machine in machine_of.items() if machine in machines}
     kept: dict[str, Any] = {}
     for name, app in data["applications"].items():
-        units = {unit: shown for unit, shown in (app.get("units") or {}).items() if unit in names}
+        units = {unit: shown for unit, shown in (app.get("units") or {}).items() if unit in wanted}
         if name in names:
             kept[name] = app
         elif units:
             kept[name] = {**app, "units": units}
-    machines = {
-        unit.get("machine") for app in kept.values() for unit in (app.get("units") or {}).values()
-    }
     return {
         **data,
         "applications": kept,

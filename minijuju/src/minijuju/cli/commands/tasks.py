@@ -263,7 +263,13 @@ def ssh(ctx: context.Context) -> int:
     user, at, target = ctx.arguments[0].rpartition("@")
     command = without_ssh_options(ctx.arguments[1:])
     return int(
-        ctx.call_with_streams("ssh", target=target, command=command, user=user if at else "ubuntu")
+        ctx.call_with_streams(
+            "ssh",
+            target=target,
+            command=command,
+            user=user if at else "ubuntu",
+            direct=ctx.flags.enabled("direct"),
+        )
     )
 
 
@@ -300,7 +306,13 @@ def scp(ctx: context.Context) -> int:
             destination
         ):
             raise errors.JujuError("exactly one of source and destination must be on a machine")
-        ctx.call("copy", source=source, destination=destination, recursive=recursive)
+        ctx.call(
+            "copy",
+            source=source,
+            destination=destination,
+            recursive=recursive,
+            direct=ctx.flags.enabled("direct"),
+        )
     return 0
 
 

@@ -132,7 +132,11 @@ class MachineApi(ApiBase):
             kept = [key for key in state.model.ssh_keys if not {key, *key.split()} & {*remove}]
             state.model.ssh_keys = [*kept, *add]
 
-    def _reachable_machine(self, state: store.ModelState, target: str) -> machine.Machine:
+    def _reachable_machine(
+        self, state: store.ModelState, target: str, direct: bool
+    ) -> machine.Machine:
+        if direct and not state.behaviour.ssh_through_controller:
+            raise errors.JujuError("option provided but not defined: --direct", 2)
         found: Any = self._host(state, target)
         if state.behaviour.needs_ssh_key and not state.model.ssh_keys:
             raise errors.JujuError(f"ubuntu@{target}: Permission denied (publickey).", 255)
@@ -146,6 +150,7 @@ class MachineApi(ApiBase):
         target: str,
         command: list[str],
         user: str = "ubuntu",
+        direct: bool = False,
         fds: list[int] | None = None,
         caller: int = -1,
     ) -> int:
@@ -156,7 +161,10 @@ class MachineApi(ApiBase):
         """
         if not fds:
             raise errors.JujuError("no standard streams were given")
-        found = self._reachable_machine(self.state(model), target)
+        state = self.state(model)
+        found = self._reachable_machine(state, target, direct)
+        if state.behaviour.ssh_through_controller and not direct:
+            user = "ubuntu"
         argv = ["/bin/bash", "-l"] if not command else ["/bin/bash", "-c", " ".join(command)]
         if command:
             argv[1:1] = ["-l"]
@@ -164,18 +172,28 @@ class MachineApi(ApiBase):
         _wait_or_terminate(process, caller)
         return process.wait()
 
-    def copy(self, model: str, source: str, destination: str, recursive: bool = False) -> None:
+    def copy(
+        self,
+        model: str,
+        source: str,
+        destination: str,
+        recursive: bool = False,
+        direct: bool = False,
+    ) -> None:
         """Copy files like `scp`. One path is `TARGET:PATH`, and the other is an absolute path."""
         state = self.state(model)
         if ":" in source:
             target, _, inside = source.partition(":")
             self._copy_out(
-                self._reachable_machine(state, target), inside, pathlib.Path(destination)
+                self._reachable_machine(state, target, direct), inside, pathlib.Path(destination)
             )
         else:
             target, _, inside = destination.partition(":")
             self._copy_in(
-                self._reachable_machine(state, target), pathlib.Path(source), inside, recursive
+                self._reachable_machine(state, target, direct),
+                pathlib.Path(source),
+                inside,
+                recursive,
             )
 
     def _copy_out(self, found: machine.Machine, inside: str, destination: pathlib.Path) -> None:

@@ -73,3 +73,9 @@ class SecretApi(ApiBase):
         state = self.state(model)
         with self.store.transaction():
             secrets.remove_revision(state, self._find_user_secret(state, secret), revision)
+
+    def fail_reveal(self, model: str, fails: bool) -> None:
+        """Make `show-secret --reveal` print an error instead of the content, or undo that."""
+        state = self.state(model)
+        with self.store.transaction(quiet=True):
+            state.model.fails_reveal = fails

@@ -69,7 +69,9 @@ def show_secret(
         raise errors.JujuError(f"secret {found.id} revision {revision} not found")
     if revision:
         shown["revision"] = revision
-    if reveal:
+    if reveal and state.model.fails_reveal:
+        shown["error"] = "cannot read the content: the secret backend is not reachable"
+    elif reveal:
         shown["checksum"] = chosen.checksum
         shown["content"] = {"Data": dict(chosen.data)}
     if revisions:

@@ -251,8 +251,15 @@ def _all_relation_operations(
         if relation.in_scope and not relation.alive and relation.id not in local.relations:
             yield Operation("leave", relation=relation.id)
     pairs = [(local.relations[each.id], each) for each in order if each.id in local.relations]
-    for delivered, relation in sorted(pairs, key=lambda pair: not pair[0].changed_pending):
+    for delivered, relation in sorted(pairs, key=lambda pair: _relation_rank(*pair)):
         yield from _relation_operations(delivered, remote, relation, name)
+
+
+def _relation_rank(
+    delivered: records.LocalRelation, relation: RemoteRelation
+) -> tuple[bool, bool]:
+    """Return a sort key that puts peer relations last, unless their `changed` must run next."""
+    return not delivered.changed_pending, relation.peer and not delivered.reloaded
 
 
 def _relation_operations(
@@ -267,10 +274,10 @@ def _relation_operations(
         own = remote.dying or remote.application_dying
         yield _relation_hook(relation, "departed", unit, departing=name if own else unit)
     if leaving:
-        if not relation.peer:
-            yield _relation_hook(relation, "broken", "")
-        elif delivered.reloaded:
+        if delivered.reloaded:
             yield _relation_hook(dataclasses.replace(relation, remote_app=""), "broken", "")
+        elif not relation.peer:
+            yield _relation_hook(relation, "broken", "")
         return
     if relation.app_version != delivered.app_version:
         yield _relation_hook(relation, "changed", "")

@@ -6,7 +6,6 @@ changes are buffered in `Changes` until the hook succeeds. The rules follow `dom
 """
 
 import base64
-import binascii
 import dataclasses
 import hashlib
 import json
@@ -17,7 +16,7 @@ from typing import Any
 lazy from collections.abc import Iterator, Mapping
 
 from minijuju.model import errors, records, times
-from minijuju.model.rules import leases
+from minijuju.model.rules import leases, relations
 lazy from minijuju.model import store
 
 KEY = re.compile(r"[a-z](?:-?[a-z0-9]){2,}")
@@ -35,7 +34,8 @@ ROTATE = {
     "yearly": 365 * DAY,
 }
 ORDER = ("secret-expired", "secret-rotate", "secret-changed", "secret-remove")
-LIMIT_BYTES = 1024 * 1024
+LIMIT_BYTES = 1000 * 1000
+"""The largest content, after base64 encoding."""
 
 
 def new_id() -> str:
@@ -53,15 +53,20 @@ def decode_content(data: Mapping[str, str]) -> dict[str, str]:
             raise errors.JujuError(f'key "{name}" not valid')
         if encoded:
             try:
-                value = base64.b64decode(value, validate=True).decode()
-            except binascii.Error, UnicodeDecodeError:
+                value = base64.b64decode(value, validate=True).decode(errors="surrogateescape")
+            except ValueError:
                 raise errors.JujuError(f'key "{name}": value is not base64') from None
         found[name] = value
     if not found:
         raise errors.JujuError("missing secret value")
-    if sum(len(base64.b64encode(value.encode())) for value in found.values()) > LIMIT_BYTES:
-        raise errors.JujuError("secret content exceeds the limit of 1 MiB")
+    if (size := sum(len(to_base64(value)) for value in found.values())) > LIMIT_BYTES:
+        raise errors.JujuError(f"base64 encoded secret content too large: {size} bytes")
     return found
+
+
+def to_base64(value: str) -> str:
+    """Return the bytes of a secret's value in base64."""
+    return base64.b64encode(value.encode(errors="surrogateescape")).decode()
 
 
 def checksum(data: Mapping[str, str]) -> str:
@@ -141,13 +146,23 @@ def due_hooks(
     timed: list[tuple[float, records.Hook]] = []
     others: list[records.Hook] = []
     for secret in state.secrets:
-        others += _changed_hooks(unit, secret)
+        if _announces_changes(state, unit, secret):
+            others += _changed_hooks(unit, secret)
         if manages(state, unit, secret):
             timed += _timed_hooks(secret)
             others += _remove_hooks(unit, secret)
     hooks = [hook for at, hook in timed if at <= now] + others
     later = [at for at, _ in timed if at > now]
     return sorted(hooks, key=lambda hook: ORDER.index(hook.name)), min(later, default=None)
+
+
+def _announces_changes(
+    state: store.ModelState, unit: records.Unit, secret: records.Secret
+) -> bool:
+    """Return False if a unit consumes a secret from another model, and Juju does not tell it."""
+    remote = relations.remote_applications(state)
+    offered = bool(secret.owner) and secret.owner.partition("/")[0] not in remote
+    return state.behaviour.remote_secret_changed or not (offered and unit.application in remote)
 
 
 def _changed_hooks(unit: records.Unit, secret: records.Secret) -> Iterator[records.Hook]:
