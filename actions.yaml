@@ -1003,5 +1003,5 @@ promote:
     rehearsal:
       type: boolean
       default: false
-      description: Leave the primary running, and take no backups. The option drill implies this.
+      description: Become a drill, as with the option drill. The primary keeps running.
   additionalProperties: false

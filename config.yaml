@@ -262,7 +262,8 @@ options:
     default: false
     description: |
       With standby-of, whether this application only rehearses a recovery. Its promotion never stops
-      the primary, and it takes no backups, whatever backup-interval is. Set it before promote.
+      the primary, it takes no backups, and the primary accepts no certificate that it issues. Set
+      it before promote. After that, changing it has no effect.
   certificate-extra-sans:
     type: string
     default: ""

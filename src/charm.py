@@ -320,9 +320,11 @@ class EtcdCharm(ops.CharmBase):
             local.await_disk(service.DATA_ROOT)
         root, storage = data_root.locate_data(service.DATA_ROOT, mounted)
         given = {**creation_options.read(self.peers), **self.config}
-        if inherited := inheritance.read(self.peers.state()):
-            related = self.s3.related
-            inherited = inheritance.select_applicable(inherited, given, has_relation=related)
+        is_drill = self.peers.role_record().drill
+        if (inherited := inheritance.read(self.peers.state())) or is_drill:
+            inherited = inheritance.select_applicable(
+                inherited, given, has_relation=self.s3.related, is_drill=is_drill
+            )
         options = {**creation_options.choose_defaults(self.peers, given), **given, **inherited}
         settings = config_rollout.read_settings(options, self.peers, self.app.name)
         node = Node(

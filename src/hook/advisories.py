@@ -134,7 +134,7 @@ def check_storage(node: Node) -> Iterator[Advisory]:
 
 def check_inherited(node: Node) -> Iterator[Advisory]:
     """Yield the advisories of an application that was deployed with an export."""
-    if node.settings.drill:
+    if node.mode.drill:
         return
     config = f"juju config {node.application}"
     remote = keeper_files.SECRETS.read().remote
@@ -150,12 +150,18 @@ def check_inherited(node: Node) -> Iterator[Advisory]:
         )
     if node.mode.stage is not Stage.OWN_CLUSTER:
         return
+    if node.settings.drill and node.settings.standby and "promote" in node.mode.done:
+        yield Advisory(
+            Topic.NO_EFFECT,
+            "this is no drill, although the option drill is set",
+            f"The promotion was real. Run `{config} --reset drill`",
+        )
     if node.inherited.get(inheritance.INTERVAL) == "off":
         # Setting the default, 1h, would change nothing.
         yield Advisory(
             Topic.INHERITED_OPTIONS,
             "no backups are taken, although juju config shows an interval",
-            "That comes from a rehearsal, or from the export. For hourly backups, run "
+            "That comes from the export. For hourly backups, run "
             f"`{config} backup-interval=60min`",
         )
     elif node.inherited and node.settings.backup_interval:
@@ -169,7 +175,7 @@ def check_inherited(node: Node) -> Iterator[Advisory]:
 
 def check_healthy_unit(node: Node) -> Iterator[Advisory]:
     """Yield the advisories whose remedy is safe only while the cluster is healthy."""
-    if node.peers.old_cas()[0]:
+    if node.peers.old_cas()[0] and not node.mode.drill:  # A drill keeps production's clients.
         command = juju_run.quoted(node.application, "finish-take-over drop-old-ca=true")
         yield Advisory(
             Topic.OLD_CA,

@@ -388,6 +388,7 @@ def _build_keyring(charm: Charm, node: Node, pinned: bytes) -> Keyring:
         key_type=node.settings.certificate_key_type,
         pinned=pinned,
         old_ca=old_ca.read(charm.model, node),
+        is_drill=node.mode.drill,
     )
 
 

@@ -34,6 +34,7 @@ ERROR_REASONS: dict[type[Exception], str] = {
     errors.EtcdError: "machine-tool",
 }
 """The errors that block the unit, and their reason keys. Subclasses come before their bases."""
+_DRILL = "this is a drill, which takes no backups and has stopped nothing"
 
 
 class UnitStatus(msgspec.Struct, frozen=True):
@@ -59,9 +60,12 @@ class UnitStatus(msgspec.Struct, frozen=True):
         """Return the text for `juju status`. `further` advisories are ranked with its own."""
         found = (*self.advisories, *further)
         active = self.status == "active"
-        return untrusted.printable(
-            advisory.add_to_status(self.message, found, unit, active=active)
-        )
+        message = self.message
+        # If another unit owns the machine, the keeper's file has that unit's mode.
+        is_ours = self.reason != ERROR_REASONS[ForeignEtcdError]
+        if is_ours and keeper_files.INPUTS.read().mode.drill:
+            message = f"{message}; {_DRILL}"
+        return untrusted.printable(advisory.add_to_status(message, found, unit, active=active))
 
     def save(self) -> None:
         """Save the status for the keeper and the actions, unless the disk is full."""

@@ -16,6 +16,10 @@ make current members trust anything that an old CA signed.
 Every CA here has a path length of 0. That forbids intermediate CAs, unless the intermediate has
 the same name as its issuer (RFC 5280, section 4.2.1.9). A new peer CA therefore keeps the name of
 the CA that it replaces.
+
+A drill has production's client CA, so that production's clients can verify it and log in. It must
+issue nothing with which a client could log in to production. So that CA signs only certificates
+for servers there, and a second CA, `CA.drill`, signs those of clients.
 """
 
 from __future__ import annotations
@@ -80,6 +84,7 @@ class Usage(enum.Enum):
     """What a certificate may be used for."""
 
     CLIENT = "client"
+    SERVER = "server"
     BOTH = "both"  # for peers, and for servers: etcd's HTTP gateway connects to etcd as a client
 
 
@@ -98,11 +103,12 @@ class CA(records.Redacted, frozen=True):
     Attributes:
         cert: the PEM certificate of the CA that currently signs.
         key: its PEM private key. That of the cluster's own CAs is EC P-256.
-        trust: the PEM certificate of the other trusted CA during a rotation.
+        trust: the PEM certificates of the other trusted CAs, during a rotation or in a drill.
         rotation: the progress of the rotation, or None if there is none.
         successor: the new CA, until it starts to sign the members' certificates.
         links: the PEM link certificates from earlier CAs to this CA, newest first.
         earlier: the PEM certificates that a trusted CA had before its renewals, oldest first.
+        drill: in a drill, the CA that signs client certificates. `trust` has its certificate.
     """
 
     REDACTED = ("key",)
@@ -114,6 +120,7 @@ class CA(records.Redacted, frozen=True):
     successor: Pair | None = None
     links: bytes = b""
     earlier: bytes = b""
+    drill: Pair | None = None
 
     @property
     def ca(self) -> bytes:
@@ -165,9 +172,16 @@ class CA(records.Redacted, frozen=True):
         clients_migrating = (
             self.rotation is not None and self.rotation.stage is RotationStage.MIGRATE_CLIENTS
         )
-        if self.successor is None or not clients_migrating:
-            return self
-        return CA(self.successor.cert, self.successor.key)
+        signer = (self.successor if clients_migrating else None) or self.drill
+        return CA(signer.cert, signer.key) if signer else self
+
+    def for_drill(self, own: Pair) -> CA:
+        """Return this CA as a drill uses it, with `own` as the signer of client certificates.
+
+        A rotation stays where it is, with both CAs trusted, because its new CA is production's.
+        """
+        trust = certificate.bundle(self.trust, own.cert)
+        return structs.replace(self, trust=trust, rotation=None, successor=None, drill=own)
 
     def rotated(
         self,
@@ -196,7 +210,8 @@ class CA(records.Redacted, frozen=True):
             old_id, new_id = (short_fingerprint(each.fingerprint) for each in (self, new))
             record = Rotation(domain, old_id, new_id, since=now)
             successor = Pair(new.cert, new.key)
-            return CA(self.cert, self.key, new.cert, record, successor, self.links, self.earlier)
+            trust = self.trust + new.cert
+            return structs.replace(self, trust=trust, rotation=record, successor=successor)
         if again:
             return structs.replace(self, rotation=structs.replace(self.rotation, since=now))
         after = self.rotation.next_stage(now)
@@ -205,7 +220,8 @@ class CA(records.Redacted, frozen=True):
         if after.stage is RotationStage.PRESENT and self.successor is not None:
             links = self._links_to(self.successor.cert) if domain == rotation_record.PEER else b""
             successor = self.successor
-            return CA(successor.cert, successor.key, self.cert, after, None, links, self.earlier)
+            trust = self.cert + certificate.without(self.trust, successor.cert)
+            return CA(successor.cert, successor.key, trust, after, None, links, self.earlier)
         if after.stage is RotationStage.FORGET:
             return structs.replace(self, trust=b"", earlier=b"", rotation=after)
         return structs.replace(self, rotation=after)
@@ -304,7 +320,8 @@ class CA(records.Redacted, frozen=True):
         now = min(max(_now(), issuer.not_valid_before_utc), issuer.not_valid_after_utc)
         until = min(now + datetime.timedelta(days=days), issuer.not_valid_after_utc)
         period = (max(now - SKEW, issuer.not_valid_before_utc), until)
-        usages = [Oid.SERVER_AUTH, Oid.CLIENT_AUTH] if usage is Usage.BOTH else [Oid.CLIENT_AUTH]
+        known = {Usage.SERVER: Oid.SERVER_AUTH, Usage.CLIENT: Oid.CLIENT_AUTH}
+        usages = [oid for each, oid in known.items() if usage in (each, Usage.BOTH)]
         extensions: list[tuple[x509.ExtensionType, bool]] = [
             (x509.BasicConstraints(ca=False, path_length=None), True),
             (_key_usage(authority=False), True),
@@ -393,6 +410,9 @@ class ClusterCAs(msgspec.Struct, frozen=True):
             if own.successor:
                 content[f"{domain}-ca-next-cert"] = own.successor.cert.decode()
                 content[f"{domain}-ca-next-key"] = own.successor.key.decode()
+            if own.drill:
+                content[f"{domain}-ca-drill-cert"] = own.drill.cert.decode()
+                content[f"{domain}-ca-drill-key"] = own.drill.key.decode()
         return content
 
     @classmethod
@@ -437,6 +457,7 @@ def _load(content: Mapping[str, str], domain: str) -> CA:
         raise ValueError(f"The secret 'authorities' cannot be read (its {domain} CA is not PEM)")
     rotation = content.get(f"{domain}-ca-rotation", "")
     next_cert = content.get(f"{domain}-ca-next-cert", "").encode()
+    drill_cert = content.get(f"{domain}-ca-drill-cert", "").encode()
     return CA(
         cert,
         key,
@@ -445,6 +466,7 @@ def _load(content: Mapping[str, str], domain: str) -> CA:
         Pair(next_cert, content[f"{domain}-ca-next-key"].encode()) if next_cert else None,
         content.get(f"{domain}-ca-links", "").encode(),
         content.get(f"{domain}-ca-earlier", "").encode(),
+        Pair(drill_cert, content[f"{domain}-ca-drill-key"].encode()) if drill_cert else None,
     )
 
 

@@ -55,6 +55,7 @@ class Facts(msgspec.Struct, frozen=True):
         serial: the hexadecimal serial number.
         chain_not_before: the start of validity of whichever CA in the chain expires first.
         chain_not_after: the earliest expiry of any CA in the chain.
+        server_only: its extended key usage keeps a client from logging in with it.
     """
 
     common_name: str
@@ -69,6 +70,7 @@ class Facts(msgspec.Struct, frozen=True):
     serial: str
     chain_not_before: float
     chain_not_after: float
+    server_only: bool = False
 
     @property
     def usable_until(self) -> float:
@@ -242,7 +244,16 @@ def parse(cert: bytes, ca: bytes) -> Facts:
             serial=f"{leaf.serial_number:x}",
             chain_not_before=first.not_valid_before_utc.timestamp(),
             chain_not_after=first.not_valid_after_utc.timestamp(),
+            server_only=_is_server_only(leaf),
         )
+
+
+def _is_server_only(cert: x509.Certificate) -> bool:
+    from cryptography import x509
+    from cryptography.x509 import oid
+
+    usages = (e.value for e in cert.extensions if isinstance(e.value, x509.ExtendedKeyUsage))
+    return any(list(each) == [oid.ExtendedKeyUsageOID.SERVER_AUTH] for each in usages)
 
 
 def is_signed_by(cert: bytes, ca: bytes) -> bool:

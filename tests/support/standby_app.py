@@ -96,6 +96,8 @@ class Application:
         )
         node, old = self.node, old_ca.read(self.model, self.node)
         keyring = Keyring(
-            node.certificates, self.peers, unrelated, node.unit, "a", "u", old_ca=old
+            *(node.certificates, self.peers, unrelated, node.unit, "a", "u"),
+            old_ca=old,
+            is_drill=node.mode.drill,
         )
         assert keyring.ensure().ready

@@ -95,6 +95,7 @@ class Action:
         preview_needs: all that its preview needs, if that is less.
         aborts: the operations that it abandons instead of waiting for them.
         exceptions: the verdicts that do not follow from the above.
+        in_drill: whether a drill accepts it.
     """
 
     def __init__(
@@ -105,7 +106,9 @@ class Action:
         preview_needs: Sequence[Need] | None = None,
         aborts: Sequence[Operation] = (),
         exceptions: Sequence[Override] = (),
+        in_drill: bool = True,
     ) -> None:
+        self.in_drill = in_drill
         self.changes = changes
         self.exceptions = exceptions
         self._needs = list(needs)
@@ -236,7 +239,9 @@ ACTIONS = {
     "resume-upgrade": Action(changes=[Change.MEMBERS]),
     "downgrade": _CHANGES_RELEASE,
     "export-credentials": Action(
-        changes=[Change.TRUST], needs=[role(Stage.OWN_CLUSTER, Stage.REPLACED), NO_BOOTSTRAP]
+        changes=[Change.TRUST],
+        needs=[role(Stage.OWN_CLUSTER, Stage.REPLACED), NO_BOOTSTRAP],
+        in_drill=False,  # The file would replace production's, and lead to no backups.
     ),
     "promote": Action(
         changes=[Change.KEYS, Change.MEMBERS],

@@ -28,6 +28,7 @@ class Role(enum.Enum):
 
     NO_CLUSTER = "no-cluster"
     OWN_CLUSTER = "own-cluster"
+    DRILL = "drill"  # the stage `OWN_CLUSTER` with `Mode.drill`
     TAKEOVER = "takeover"  # until no old member is left
     STANDBY = "standby"  # until its promotion is confirmed
     REPLACED = "replaced"
@@ -103,6 +104,8 @@ class Mode(msgspec.Struct, frozen=True):
         done: the actions that have changed its role, as far as the records still show them.
         outdated: the records are older than the data, so the stage and operations may be wrong.
         awaited: the units that are joining, leaving or restarting.
+        drill: the application only rehearses a recovery. It stops no primary, takes no backups,
+            and issues no certificate that the primary accepts. Its cluster runs like any other.
     """
 
     stage: Stage = Stage.OWN_CLUSTER
@@ -112,6 +115,7 @@ class Mode(msgspec.Struct, frozen=True):
     done: tuple[str, ...] = ()
     outdated: bool = False
     awaited: tuple[Awaited, ...] = ()
+    drill: bool = False
 
     def has(self, *operations: Operation) -> bool:
         """Return whether any of these operations is in progress."""
@@ -126,6 +130,8 @@ class Mode(msgspec.Struct, frozen=True):
     @property
     def role(self) -> Role:
         """The role that the stage belongs to."""
+        if self.drill and self.stage is Stage.OWN_CLUSTER:
+            return Role.DRILL
         split = {Stage.BEFORE_TAKEOVER: Role.TAKEOVER, Stage.PROMOTION: Role.STANDBY}
         return split.get(self.stage) or Role(self.stage.value)
 
@@ -145,6 +151,7 @@ def derive(
     overdue: bool = False,
     migrating: bool = False,
     defragmenting: bool = False,
+    wants_drill: bool = False,
 ) -> Mode:
     """Return the mode that the peer relation's records and the options give.
 
@@ -153,6 +160,7 @@ def derive(
     `overdue` is the result of `Generation.is_overdue`. `migrating` is whether the external CA is
     changing. The planner does not observe that, so none of its rules may depend on it.
     `defragmenting` comes from etcd rather than from Juju, so only the planner's view has it.
+    `wants_drill` is the option `drill`, which counts only until a standby is promoted.
     """
     orders = tuple(sorted({record.replaced_by, *reported} - {"", *record.dismissed}))
     stage = Stage.REPLACED if orders else _find_stage(record, generation, proposal) or wanted
@@ -177,7 +185,8 @@ def derive(
     outdated = not orders and any(
         u.cluster.ahead and u.cluster.ahead.outdates(generation) for u in units
     )
-    return Mode(stage, tuple(found), paused, orders, done, outdated, awaited)
+    drill = wants_drill if stage is Stage.STANDBY else record.drill
+    return Mode(stage, tuple(found), paused, orders, done, outdated, awaited, drill)
 
 
 def _is_empty(generation: Generation) -> bool:

@@ -47,10 +47,11 @@ class RoleRecord(msgspec.Struct, frozen=True):
 
     Attributes:
         primary: on a standby, the folder that it follows. No option can change it.
-        promotion: on a standby, the last `promote` action, unless it was a rehearsal.
+        promotion: on a standby, the last `promote` action, unless it began a drill.
         folders: on a primary, each of its folders that a standby may follow, the current last.
         replaced_by: on a primary, the label of the order that stopped it, or "".
         dismissed: on a primary, the labels of the orders that `reinstate` has overruled.
+        drill: the last `promote` action began a drill. No option can change that.
     """
 
     primary: str = ""
@@ -58,14 +59,18 @@ class RoleRecord(msgspec.Struct, frozen=True):
     folders: tuple[str, ...] = ()
     replaced_by: str = ""
     dismissed: tuple[str, ...] = ()
+    drill: bool = False
 
     def follow(self, folder: str) -> RoleRecord:
         """Return the record of a standby. It keeps its first primary."""
         return structs.replace(self, primary=self.primary or folder)
 
     def promote(self, promotion: Promotion | None) -> RoleRecord:
-        """Return the record of a standby whose role ends when its first cluster is confirmed."""
-        return structs.replace(self, promotion=promotion)
+        """Return the record of a standby whose role ends when its first cluster is confirmed.
+
+        Without a `promotion`, it gives no order, and becomes a drill.
+        """
+        return structs.replace(self, promotion=promotion, drill=promotion is None)
 
     def export(self, folder: str) -> RoleRecord:
         """Return the record of a primary that must also look for an order in this folder."""

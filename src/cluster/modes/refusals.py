@@ -8,7 +8,7 @@ checks that in every mode.
 from __future__ import annotations
 
 from cluster.analysis import conflicts
-from cluster.model.mode import Mode, Operation, Stage
+from cluster.model.mode import Mode, Operation, Role, Stage
 from values import juju_run
 
 _RESUME = "`juju config {app} paused=false`"
@@ -16,6 +16,10 @@ PAUSED = f"the charm is paused. To end the pause, run {_RESUME}"
 OUTDATED = (
     "Juju's records are older than etcd's data. "
     f"{juju_run.quoted('{app}', 'recover')} previews how to bring them up to date"
+)
+DRILL = (
+    "{app} is a drill, and cannot become the real cluster. Keep production's export. To recover, "
+    "deploy another application with that export and without the option drill, and promote it"
 )
 _FOLLOW = "Follow it in `juju status`"
 
@@ -111,6 +115,8 @@ _HALTED_BY_PAUSE = (Operation.UPGRADE, Operation.CA_ROTATION)
 
 def describe_stage(action: str, mode: Mode) -> str:
     """Return why the mode's stage refuses the action. `{app}` stands for the application."""
+    if action == "promote" and mode.role is Role.DRILL:
+        return DRILL
     for earlier in mode.done:
         if reason := _DONE.get((action, earlier)):
             return reason

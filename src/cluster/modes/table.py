@@ -8,8 +8,8 @@ from __future__ import annotations
 import enum
 
 from cluster.analysis import conflicts
-from cluster.model.actions import Flag, Verdict
-from cluster.model.mode import Mode, Operation, Stage
+from cluster.model.actions import ACTIONS, Flag, Verdict
+from cluster.model.mode import Mode, Operation, Role, Stage
 from cluster.modes import refusals
 
 NEW = Stage.NO_CLUSTER
@@ -108,6 +108,8 @@ def describe_warning(action: str, mode: Mode, application: str) -> str:
 
 
 def _find_reason(action: str, mode: Mode, *, preview: bool, full: bool) -> str:
+    if mode.role is Role.DRILL and not ACTIONS[action].in_drill:
+        return refusals.DRILL
     match next(iter(conflicts.list_obstacles(action, mode, preview=preview, full=full)), None):
         case Flag.OUTDATED:
             return refusals.OUTDATED

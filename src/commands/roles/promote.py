@@ -95,7 +95,9 @@ def _promote(
     with node.peers.tracking_leadership():
         preview = _preview(follower, node.peers, rehearsal=rehearsal, planned=planned)
         export = export_updates.apply_update(given, follower.update)
-        preview.warnings.extend([*export.warnings, *_list_stranded(node, export)])
+        preview.warnings.extend(
+            [*export.warnings, *_list_stranded(node, export, is_drill=rehearsal)]
+        )
         if copy := backups.secondary_remote():  # It is first used after the promotion.
             preview.warnings.append(copy.describe_missing_files())
         if export.partial:
@@ -113,7 +115,7 @@ def _promote(
         preview = structs.replace(preview, point=built, warnings=[*preview.warnings, guessed_ttls])
         proposal = _build_proposal(node, follower, preview, path)
         sharing.start_share(node, proposal)
-        adoption.adopt(node, export, _charm_users(path))
+        adoption.adopt(node, export, _charm_users(path), is_drill=rehearsal)
         inheriting.inherit(node.peers, given, is_drill=rehearsal)
         fenced = _NOT_FENCED if rehearsal else _test_fencing(follower)
     application, model, _ = node.peers.identity
@@ -151,9 +153,9 @@ def _describe_lacking(host: ActionHost, node: Node, export: exports.Export) -> d
     return {"options": text} if lacking else {}
 
 
-def _list_stranded(node: Node, export: exports.Export) -> list[str]:
+def _list_stranded(node: Node, export: exports.Export, *, is_drill: bool) -> list[str]:
     """Return a warning for each certificate that this standby issued from another CA."""
-    bundle = adoption.promoted_cas(node.peers, export).client.copies
+    bundle = adoption.promoted_cas(node.peers, export, is_drill=is_drill).client.copies
     trusted = {
         rotation_record.short_fingerprint(ca.fingerprint) for ca in inventory.details(bundle)
     }

@@ -69,8 +69,8 @@ def inherited_ca(host: ActionHost) -> CA | None:
     found = export.read(host.charm.model, node)
     mirrored = updates.MIRRORED_FILE.inside(Mirror(host.charm.build_backups(node).workdir).path)
     update = updates.parse(mirrored.read(), found.keys)
-    cas = adoption.promoted_cas(node.peers, export_updates.apply_update(found, update))
-    return cas.client
+    newest = export_updates.apply_update(found, update)
+    return adoption.promoted_cas(node.peers, newest, is_drill=host.mode.drill).client
 
 
 def _issue_for_metrics(host: ActionHost, name: str, days: int, key_type: str) -> dict[str, Any]:

@@ -296,11 +296,10 @@ class Backups:
         """Return whether this application takes no backups, and uses another one's folder.
 
         That is a dry run of a recovery, which must not write to the remote, not even as a test.
-        A standby never writes either, nor does a promoted one without backups: a rehearsal.
+        A standby never writes either, nor does a drill.
         """
         node = self.node
-        rehearsal = node.settings.standby and not node.settings.backup_interval
-        if node.mode.role is Role.STANDBY or rehearsal:
+        if node.mode.role in (Role.STANDBY, Role.DRILL):
             return True
         if node.settings.backup_interval or not node.settings.cluster_name:
             return False

@@ -141,6 +141,8 @@ class Keyring:
         pinned: client certificates to trust individually, without their CA, as PEM. See
             `cluster.access.trust`.
         old_ca: the CAs of a cluster that is or was being taken over.
+        is_drill: production trusts the CA of the server certificate, so a client must not be able
+            to log in with that certificate.
     """
 
     def __init__(
@@ -159,7 +161,9 @@ class Keyring:
         key_type: str = "rsa",
         pinned: bytes = b"",
         old_ca: OldCa | None = None,
+        is_drill: bool = False,
     ):
+        self._is_drill = is_drill
         self.old_ca = old_ca or OldCa()
         # Taken now, because `ensure` adds the relation's certificate to `old_ca`.
         self._old_fingerprint = self.old_ca.fingerprint
@@ -508,6 +512,7 @@ class Keyring:
         ]
         relation = self._relation.relation_id
         text = json.dumps([chains, published, decided, relation, self._pinned.decode()])
+        text += "drill" if self._is_drill else ""
         return hashlib.sha256((text + self._old_fingerprint).encode()).hexdigest()
 
     def _signing_request(self, sans: tuple[str, ...], spent: bytes = b"") -> csr.SigningRequest:
@@ -571,10 +576,13 @@ class Keyring:
             uris = facts.uris if facts else ()
         wanted = (signer.fingerprint, common_name, certificate.normalize_sans(sans), uris)
         fits = facts and (facts.signer, facts.common_name, facts.sans, facts.uris) == wanted
+        usage = Usage.BOTH if sans else Usage.CLIENT
+        if name == "server" and self._is_drill:
+            usage = Usage.SERVER
+        fits = facts and fits and facts.server_only == (usage is Usage.SERVER)
         if facts and current and fits and not renewal.needs_renewal(facts, time.time()):
             cert, key, _ = current
         else:
-            usage = Usage.BOTH if sans else Usage.CLIENT
             cert, key = structs.astuple(signer.sign(common_name, sans, usage, uris=uris))
         if old_signer:
             cert = tls_chain.complete(cert, ca)  # The old cluster may trust only the root.

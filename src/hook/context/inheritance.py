@@ -5,8 +5,8 @@ unit lays them under the operator's options. Juju does not say whether an option
 has its default. So an inherited value applies while the operator's is the default. After the
 promotion, it is forgotten once the operator has set the option to a value that is accepted.
 
-A drill inherits `backup-interval=off`. That holds whatever the operator sets, because a drill is
-often deployed with a copy of production's options.
+A drill has `backup-interval=off` whatever the operator sets, because it is often deployed with a
+copy of production's options.
 """
 
 from __future__ import annotations
@@ -49,7 +49,9 @@ def select_for_export(in_force: Raw) -> Raw:
     }
 
 
-def select_applicable(inherited: Raw, given: Raw, *, has_relation: bool) -> Raw:
+def select_applicable(
+    inherited: Raw, given: Raw, *, has_relation: bool, is_drill: bool = False
+) -> Raw:
     """Return the inherited options that the operator has not overruled.
 
     `given` is the output of `config-get`. `has_relation` is whether `s3-credentials` is related.
@@ -62,7 +64,7 @@ def select_applicable(inherited: Raw, given: Raw, *, has_relation: bool) -> Raw:
         for name, value in inherited.items()
         if name in BY_NAME and name not in overruled and not _is_set(name, given)
     }
-    if given.get("drill") and inherited.get(INTERVAL) == "off":
+    if is_drill:
         applicable[INTERVAL] = "off"
     return applicable
 

@@ -202,6 +202,7 @@ class Node(msgspec.Struct, frozen=True, dict=True):
             reported=[unit.cluster.replaced_by for unit in units],
             wanted=policy.wanted_stage,
             paused=self.settings.paused,
+            wants_drill=self.settings.drill,
         )
 
     def elapsed(self, timer: str) -> float:

@@ -15,6 +15,7 @@ if TYPE_CHECKING:
 # Keys in the application's `state`.
 OLD_OPTIONS = "options"  # the options in force, up to release 2.0
 SHARED_CERTIFICATE = "shared-certificate"  # set until `records` has revoked that certificate
+DRILL_CA = "drill-ca"  # set until `drill` has given an earlier release's drill a CA of its own
 
 
 def has_old_files(peers: Peers) -> bool:
@@ -39,4 +40,5 @@ def has_old_options(peers: Peers) -> bool:
 def has_old_records(peers: Peers) -> bool:
     """Return whether the leader has yet to convert the application's records."""
     state = peers.state()
-    return OLD_OPTIONS in state or SHARED_CERTIFICATE in state or not peers.has_current_format()
+    is_due = any(key in state for key in (OLD_OPTIONS, SHARED_CERTIFICATE, DRILL_CA))
+    return is_due or not peers.has_current_format()

@@ -20,7 +20,7 @@ from cluster.model.generation import Source
 from hook.access import record as access_record
 from hook.certificates import db_clients, operator_clients
 from hook.context import config_rollout
-from hook.migration import pending
+from hook.migration import drill, pending
 from hook.standby import export
 from relations.peer import schema
 from relations.peer.relation import Peers
@@ -57,6 +57,8 @@ def convert_records(peers: Peers) -> None:
     _retire_shared_certificate(peers)
     _record_followed_folder(peers)
     _record_exported_folder(peers)
+    drill.record_drill(peers)
+    drill.separate_client_ca(peers)
     peers.mark_format_current()
 
 

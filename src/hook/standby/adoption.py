@@ -10,7 +10,7 @@ from msgspec import structs
 from hook.access import record as access_record
 from hook.certificates import old_ca, operator_clients
 from tls import issued, revocation
-from tls.ca import ClusterCAs
+from tls.ca import ClusterCAs, Pair
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -20,14 +20,20 @@ if TYPE_CHECKING:
     from relations.peer.relation import Peers
 
 
-def promoted_cas(peers: Peers, export: Export) -> ClusterCAs:
+def promoted_cas(peers: Peers, export: Export, *, is_drill: bool) -> ClusterCAs:
     """Return the standby's own peer CA, together with the primary's client CA."""
     own = peers.require_authorities()
     peer_ca = {k: v for k, v in own.to_secret().items() if k.startswith("peer-")}
-    return ClusterCAs.from_secret(peer_ca | export.client_ca).renewed(time.time())
+    cas = ClusterCAs.from_secret(peer_ca | export.client_ca).renewed(time.time())
+    if not is_drill:
+        return cas
+    signer = own.client.client_signer
+    if signer.key.decode() in export.ca_keys.values():  # A real promotion has failed before.
+        signer = ClusterCAs.create(peers.identity[0]).client
+    return structs.replace(cas, client=cas.client.for_drill(Pair(signer.cert, signer.key)))
 
 
-def adopt(node: Node, export: Export, users: Iterable[str]) -> None:
+def adopt(node: Node, export: Export, users: Iterable[str], *, is_drill: bool = False) -> None:
     """On the leader of a standby, take over the primary's client CA and its records of clients.
 
     The peer CA stays the standby's own, so no old member can ever join the new cluster.
@@ -37,7 +43,7 @@ def adopt(node: Node, export: Export, users: Iterable[str]) -> None:
     certificates, and must not be deleted.
     """
     peers = node.peers
-    peers.replace_authorities(promoted_cas(peers, export))
+    peers.replace_authorities(promoted_cas(peers, export, is_drill=is_drill))
     old_ca.inherit(node, export.old_ca)
     both = issued.unexpired([export.issued, *peers.client_certificates()], time.time())
     peers.record_client_certificates(issued.to_text(both))

@@ -38,7 +38,7 @@ def follow_primary(model: ops.Model, node: PreparedNode, backups: Backups) -> st
         return f"{disks[0]} has the data of a cluster. Remove that unit, or reset {export.OPTION}"
 
     may_change = node.peers.is_leader() and node.mode.stage is Stage.STANDBY
-    if may_change and inheriting.inherit(node.peers, found, is_drill=node.settings.drill):
+    if may_change and inheriting.inherit(node.peers, found, is_drill=node.mode.drill):
         node.schedule_reconcile_exactly(0)  # Juju sends the leader no event for its own write.
         return ""
     if backups.refusal and found.remotes and not node.peers.state().get(remotes.INHERITED):

@@ -51,7 +51,6 @@ def _select_options(peers: Peers, export: Export, *, is_drill: bool) -> Raw:
         options[FOLDER] = f"{_SUFFIX.sub('', export.folder)}-{suffix}"
     if is_drill:
         options.pop(COPY, None)
-        options[INTERVAL] = "off"
     return options
 
 
@@ -62,7 +61,7 @@ def list_lacking(node: Node, given: Raw, export: Export, *, has_relation: bool) 
     """
     wanted = inheritance.select_applicable(export.options, given, has_relation=has_relation)
     # A drill must not send clients to production's address, or take backups.
-    unwanted = ("client-address", INTERVAL, COPY) if node.settings.drill else ()
+    unwanted = ("client-address", INTERVAL, COPY) if node.mode.drill else ()
     return {
         name: value
         for name, value in wanted.items()

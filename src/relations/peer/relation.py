@@ -54,7 +54,7 @@ _ROTATIONS = "rotations"
 _KEYS_FINGERPRINT = "backup-keys-mark"
 _RESTART_REQUEST = "restart-request"
 _FORMAT = "format"
-_CURRENT_FORMAT = "2.1"  # the last release that gave `hook.migration.records` a step
+_CURRENT_FORMAT = "2.2"  # the last release that gave `hook.migration.records` a step
 _SOURCE = "etcd-source"
 BUNDLED, PACKAGE = "bundled", "package"  # the sources of etcd
 

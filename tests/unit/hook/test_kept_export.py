@@ -23,6 +23,7 @@ from backup.standby.status import StandbyStatus
 from cluster.model import advisory
 from cluster.model.advisory import Advisory, Topic
 from cluster.model.generation import Generation, Source
+from cluster.model.role_record import RoleRecord
 from commands.framework.action_base import ActionError
 from commands.roles import export_credentials
 from hook import advisories
@@ -70,7 +71,10 @@ class Site(standby_app.Application):
         )
         self.given = DEFAULTS | options | {name: name for name in secrets}
         self.node.inherited = inheritance.select_applicable(
-            inheritance.read(self.peers.state()), self.given, has_relation=related is RELATED
+            inheritance.read(self.peers.state()),
+            self.given,
+            has_relation=related is RELATED,
+            is_drill=self.peers.role_record().drill,
         )
         self.node.options = {**self.given, **self.node.inherited}
         self.node.state.settings = config_rollout.read_settings(
@@ -121,6 +125,7 @@ def heir(tmp_path):
     def deploy(export: Export, *, is_drill: bool = False) -> Site:
         site = Site(tmp_path / "second")
         inheriting.inherit(site.peers, export, is_drill=is_drill)
+        site.peers.set_role_record(RoleRecord(drill=is_drill))
         return site.configure({})
 
     return deploy
@@ -215,20 +220,28 @@ def test_drill_takes_no_backups(primary, heir):
     assert (drill.node.settings.backup_interval, drill.second) == (0, selection.OFF)
 
 
-def test_drill_with_the_options_of_production_takes_no_backups(primary, heir):
+@pytest.mark.parametrize("option", [True, False])
+def test_no_option_makes_a_drill_take_backups(primary, heir, option):
     drill = heir(primary.save(), is_drill=True)
-    options = {"backup-interval": "30min", "cluster-name": "production"}
-    assert not drill.configure(options | {"drill": True}).node.settings.backup_interval
-    assert drill.configure(options).node.settings.backup_interval == 1800
+    options = {"backup-interval": "30min", "cluster-name": "production", "drill": option}
+    assert not drill.configure(options).node.settings.backup_interval
 
 
-def test_former_drill_says_that_it_takes_no_backups(primary, heir):
-    drill = heir(primary.save(), is_drill=True)
-    drill.peers.generation = primary.peers.generation
-    assert not drill.configure({"drill": True}).list_inherited_advice()
-    (advice,) = drill.configure({}).list_inherited_advice()
+def test_real_cluster_says_that_the_option_drill_has_no_effect(primary, heir):
+    new = heir(primary.save())
+    new.peers.generation = primary.peers.generation
+    new.peers.set_role_record(RoleRecord(primary=standby_app.FOLDER))
+    new.configure({"drill": True, "standby-of": "secret:a"})
+    assert new.node.settings.backup_interval and not new.node.mode.drill
+    assert Topic.NO_EFFECT in {each.topic for each in new.list_inherited_advice()}
+
+
+def test_cluster_says_that_its_export_has_turned_backups_off(primary, heir):
+    new = heir(primary.configure(PRODUCTION | {"backup-interval": "off"}).save())
+    new.peers.generation = primary.peers.generation
+    (advice,) = new.configure({}).list_inherited_advice()
     name, value = advice.detail.rstrip("`").split()[-1].split("=")
-    assert drill.configure({name: value}).node.settings.backup_interval == 3600
+    assert new.configure({name: value}).node.settings.backup_interval == 3600
 
 
 @pytest.mark.parametrize(

@@ -50,12 +50,6 @@ def test_application_with_data_on_a_disk_does_not_become_a_standby(tmp_path):
     assert peers.role == RoleRecord() and credentials.read() is None
 
 
-def test_drill_takes_no_backups(tmp_path):
-    peers = fake_unit.Peers(leader=True)
-    follow(tmp_path, peers, drill=True)
-    assert read_inherited(peers)["backup-interval"] == "off"
-
-
 def test_new_export_changes_no_option_once_the_promotion_has_begun(tmp_path):
     started = Generation(1, "new", Source.BACKUP, ())
     peers = fake_unit.Peers(leader=True, role=RoleRecord(primary=EXPORT.folder), record=started)

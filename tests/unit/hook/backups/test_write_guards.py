@@ -6,6 +6,7 @@ import pytest
 
 from backup import keeper_files
 from backup.remote import encryption
+from cluster.model.role_record import RoleRecord
 from hook.backups import remotes
 from hook.backups.remotes import Remotes
 from relations import option_secrets
@@ -24,7 +25,8 @@ def test_path_is_not_used_as_a_passphrase(app, monkeypatch):
     assert app.configure().refusal and app.keeper.remote is None and app.probes == []
 
 
-def test_rehearsal_writes_no_test_object(app):
+def test_drill_writes_no_test_object(app):
+    app.peers.role = RoleRecord(primary="production", drill=True)
     backups = app.configure(standby=True, backup_interval=0.0)
     assert app.probes == [] and backups.claimant.backups_off
 
