@@ -149,6 +149,7 @@ REASONS: Mapping[str, Reason] = {
         (
             "Preparing the restore: … of … units ready…",
             "Starting the restored cluster…",
+            "Waiting for the Juju leader to confirm the running cluster",
             "Opening the restored cluster to clients",
         ),
         "A restore is in progress.",

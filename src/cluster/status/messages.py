@@ -722,6 +722,8 @@ def _describe_cluster(view: View) -> Status:
     if problems := degraded.list_problems(view):
         waiting = reboot_messages.describe_wait(view)
         return State.DEGRADED, "; ".join(filter(None, (*problems, waiting)))
+    if view.mode.has(Operation.STALLED_RESTORE):  # Only the leader's hook is late.
+        return State.RESTORING, "Waiting for the Juju leader to confirm the running cluster"
     if queries.takeover_phase(view) is TakeoverPhase.SWITCHING:
         return State.TAKEOVER, takeover.describe_switch(view)
     if progress := rollout.describe_progress(view):

@@ -11,8 +11,10 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from cluster import plan
 from cluster.analysis import absence, conflicts, queries
 from cluster.analysis import reboots as reboot_policy
+from cluster.model.generation import Source
 from cluster.model.mode import Operation
 from cluster.model.unit_record import RebootObstacle
 from cluster.modes.table import OWN, RUNS, Modes
@@ -32,6 +34,7 @@ from simulation.membership import (
     takeover,
 )
 from support.any_record import replace
+from unit.cluster import views
 
 pytestmark = pytest.mark.usefixtures("untraced")
 PLAY = settings(
@@ -236,6 +239,16 @@ def test_round_that_never_ends_is_detected(rule) -> None:
 def test_histories_with_late_hooks_keep_invariants(seeds: range) -> None:
     for seed in seeds:
         late_hooks.History(seed).run()
+
+
+def test_overdue_restore_is_not_healthy_before_the_leader_confirms_it() -> None:
+    restored = views.record(0, 1, 2, source=Source.BACKUP, confirmed=False)
+    late = views.view(1, generation=restored, timers=((restored.confirm_timer_key, 0.0),))
+    found = plan.plan(late)
+    assert found.state is plan.State.RESTORING
+    late_hooks.check_agreement(late, found)
+    with pytest.raises(simulator.Violation):
+        late_hooks.check_agreement(late, replace(found, state=plan.State.HEALTHY))
 
 
 def _refuse_while_joining(application, mode, *facts, refuse=reboot_messages.describe_refusal):
