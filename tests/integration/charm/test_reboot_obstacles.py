@@ -113,3 +113,14 @@ def test_round_waits_for_dpkg_and_then_reboots_every_machine(cluster: Cluster):
     assert cluster.shell(busy, KERNEL_STATE) == "install ok installed"
     eventually(lambda: "reboot" not in advisories(cluster), 60, 3)
     assert not cluster.failed_hooks()
+
+
+def test_etcd_starts_again_without_any_hook(cluster: Cluster):
+    """Juju's agent may be gone after it has accepted a reboot. `juju exec` keeps hooks away."""
+    stop = "from etcd.server import service; service.stop_temporarily(10, 'etcd-keeper.service')"
+    states = "systemctl show etcd etcd-keeper --property=MainPID --value | grep -c '^[1-9]' || :"
+    script = (
+        f'systemctl stop etcd-keeper; PYTHONPATH=lib:src venv/bin/python -c "{stop}"; '
+        f"{states}; sleep 25; {states}"
+    )
+    assert cluster.juju.exec(script, unit=cluster.leader(), wait=300).stdout.split() == ["0", "2"]
