@@ -125,7 +125,9 @@ def ensure_unit(data_root: pathlib.Path) -> bool:
 def render_start_script() -> str:
     """Return the shell script that chooses etcd's configuration and starts it."""
     _env, _flag, *variables = processes.with_clean_environment([], **environment())
-    return etcd_config.template("start.sh.j2").render(
+    return etcd_config.template(
+        "start.sh.j2"
+    ).render(
         programs=binary("etcd", must_exist=False).parent,
         environment="' '".join(variables),  # The template has the outer quotes.
         etcd=etcd_config,
