@@ -5,9 +5,9 @@ copy of the image that minijuju's machines use. The result is put in the charm's
 charmcraft finds the bundled etcd releases in this machine's cache. If another process is still
 building one, as in the demo, charmcraft waits for it.
 
-Juju 4.0 rejects a refresh to a charm that has new endpoints. `--without-new-endpoints` writes a
-copy of a charm without those endpoints. With this option, the input may also be a packed .charm
-file, in which case the script does not need root.
+Juju 4.0 before 4.0.18 rejects a refresh to a charm that has new endpoints.
+`--without-new-endpoints` writes a copy of a charm without those endpoints. With this option, the
+input may also be a packed .charm file, in which case the script does not need root.
 """
 
 import argparse

@@ -63,8 +63,9 @@ class UnitStatus(msgspec.Struct, frozen=True):
         message = self.message
         # If another unit owns the machine, the keeper's file has that unit's mode.
         is_ours = self.reason != ERROR_REASONS[ForeignEtcdError]
-        if is_ours and keeper_files.INPUTS.read().mode.drill:
-            message = f"{message}; {_DRILL}"
+        with contextlib.suppress(errors.UnreadableError):  # The status must still be set.
+            if is_ours and keeper_files.INPUTS.read().mode.drill:
+                message = f"{message}; {_DRILL}"
         return untrusted.printable(advisory.add_to_status(message, found, unit, active=active))
 
     def save(self) -> None:
