@@ -1,23 +1,28 @@
 """A drill serves production's clients, and nothing that it issues opens production."""
 
+import base64
 import contextlib
 import dataclasses
 import http.client
 import pathlib
 import ssl
+import zlib
 
 import bucket
 import protection
 import pytest
+import released_charms
 import stored_backups
 from cluster_under_test import Cluster, eventually
 
 import errors
 from etcd.client.api import Client
+from hook.standby import export_file
 from tls.pem_files import TLSFiles
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 
+RELEASE_2_1 = "e748b27c"
 SAYS_DRILL = "this is a drill, which takes no backups and has stopped nothing"
 
 
@@ -44,13 +49,11 @@ class Production:
         """Return which certificates of another application's unit get past production's TLS."""
         found = []
         for name in ("server", "client", "gateway"):
-            paths = [folder / f"{name}-{part}.pem" for part in ("cert", "key")]
-            for path, part in zip(paths, ("cert", "key"), strict=True):
-                path.write_text(
-                    other.shell(other.leader(), f"cat /etc/etcd/tls/{name}/{part}.pem")
-                )
+            pair = folder / f"{name}.pem"  # One command reads both, as a hook may replace them.
+            command = f"cd -P /etc/etcd/tls/{name} && cat cert.pem key.pem"
+            pair.write_text(other.shell(other.leader(), command))
             context = ssl.create_default_context(cafile=self.shop.ca)
-            context.load_cert_chain(*paths)
+            context.load_cert_chain(pair)
             address = self.cluster.endpoints()[0].removeprefix("https://")
             connection = http.client.HTTPSConnection(address, context=context, timeout=20)
             with (
@@ -108,3 +111,23 @@ def test_drill_stays_a_drill_and_opens_nothing(production: Production, etcd_char
     assert not stored_backups.list_files(production.cluster, bucket.ROOT, "promoted*")
     assert drill.failed_hooks() == []
     drill.juju.remove_application("drill", destroy_storage=True)
+
+
+def test_drill_of_release_2_1_gets_its_own_ca(production: Production, etcd_charm, tmp_path):
+    """Release 2.1 cannot read today's export, so it gets the same content in its own format."""
+    juju = production.cluster.juju
+    content = export_file.read(protection.save_export(production.cluster)["export"])
+    word = f"etcd-export-1:{base64.urlsafe_b64encode(zlib.compress(content)).decode()}"
+    earlier = dataclasses.replace(production, export=juju.add_secret("earlier", {"export": word}))
+    drill = earlier.deploy(released_charms.pack(RELEASE_2_1, etcd_charm), "earlier")
+    drill.run("promote", rehearsal=True, confirm=True, wait=300)
+    drill.wait_healthy(1)
+    assert production.list_accepted(drill, tmp_path) == ["server", "client", "gateway"]
+
+    released_charms.start_refresh(drill, etcd_charm)
+    drill.says("earlier/0", SAYS_DRILL, 120)
+    eventually(lambda: production.list_accepted(drill, tmp_path) == [], 180, every=5)
+    assert drill.wait_healthy(1).run("health").results["operations"] == "none"
+    own = issue(drill, tmp_path / "own")
+    assert can_read(drill, production.shop) and can_read(drill, own)
+    assert not production.accepts(own) and drill.failed_hooks() == []
