@@ -128,11 +128,11 @@ def test_token_for_another_sts_is_not_sent_to_the_store(odd, bucket, identity, s
 
 
 @only_units_rclone
-@pytest.mark.parametrize("cause", ["InvalidIdentityToken", "no such file"])
+@pytest.mark.parametrize("cause", ["InvalidIdentityToken", "token, which this machine lacks"])
 def test_failed_web_identity_names_its_cause(odd, bucket, identity, tmp_path, cause):
     refusal = f"<ErrorResponse><Error><Code>{cause}</Code></Error></ErrorResponse>"
     odd.ask = lambda *_: (400, [], refusal.encode())
-    if cause == "no such file":
+    if "lacks" in cause:
         (tmp_path / "token").unlink()
     with pytest.raises(RemoteError, match=cause) as caught:
         connect_as_role(odd, bucket, **identity).list()
