@@ -16,7 +16,7 @@ class Workload:
     Attributes:
         kind: a workload of `benchmarks/serving_client`, or `API_SERVER`.
         value: the bytes in a value.
-        count: the operations in a round with one member. A round then takes about a second.
+        count: the operations in a round with one member. Three members get half as many.
     """
 
     kind: str
@@ -36,17 +36,17 @@ class Workload:
 
 
 WORKLOADS = (
-    Workload("put", SMALL, 10_000),
-    Workload("put", LARGE, 3_000),
-    Workload("transaction", SMALL, 10_000),
-    Workload("transaction", LARGE, 3_000),
-    Workload("get", SMALL, 14_000),
-    Workload("get", LARGE, 8_000),
-    Workload("list", SMALL, 1_000),
-    Workload("list", LARGE, 64),
-    Workload("watch", SMALL, 60_000),
-    Workload("watch", LARGE, 20_000),
-    Workload(API_SERVER, 2 << 10, 480),
+    Workload("put", SMALL, 2_560),
+    Workload("put", LARGE, 1_024),
+    Workload("transaction", SMALL, 2_560),
+    Workload("transaction", LARGE, 1_024),
+    Workload("get", SMALL, 3_840),
+    Workload("get", LARGE, 2_048),
+    Workload("list", SMALL, 320),
+    Workload("list", LARGE, 32),
+    Workload("watch", SMALL, 16_000),
+    Workload("watch", LARGE, 6_000),
+    Workload(API_SERVER, 2 << 10, 240),
 )
 
 
