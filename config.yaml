@@ -10,7 +10,7 @@ options:
     default: 0
     description: |
       TCP port for etcd's JSON gateway and HTTP pages, 1 to 65535, or 0 to serve them on port. When
-      set, port speaks only gRPC, which takes much less CPU time. TLS and authentication are the
+      set, port speaks only gRPC, which takes less CPU time. TLS and authentication are the
       same on both. Patroni, APISIX, etcd3gw, curl, kubeadm's preflight check and any probe of
       /health, /version or /metrics must move to this port. etcdctl, the Kubernetes API server and
       other gRPC clients stay. Relations and the stable address keep port. A change restarts the

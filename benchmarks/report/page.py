@@ -94,7 +94,13 @@ which needs micromamba. Memory is a member's largest private memory at the end o
 _SERVING_CAUSES = """\
 With one port, gRPC runs inside Go's general HTTP/2 server, which is most of the difference. With
 two, system calls take about a fifth of the CPU time, and garbage collection a tenth. Three members
-gain less, because the traffic between them and each member's writes do not change.
+gain less and miss their goal, because the traffic between them and each member's writes do not
+change. Large values gain less too.
+
+With the defaults, most workloads miss their goal, although their rounds mostly range across it.
+Each keeper takes about 1% of a core, and an idle member of the charm 0.5% more than kubeadm's.
+That comes to about 4% of a round with three members, and to more through kube-apiserver, where
+the members are mostly idle. The rest of the difference is unexplained.
 
 No other tuning is applied, because none rose above the noise. On one member with two ports,
 profile-guided optimisation measured 0.97 to 1.01 times the CPU time, and `GOGC=130` 0.97 to 0.99.
